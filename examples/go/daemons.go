@@ -96,6 +96,9 @@ func (d *daemons) call(ctx context.Context, timeout time.Duration, method string
 		if err == nil {
 			err = batchError(answer)
 		}
+		if err == nil && headers[repeat] == nil {
+			return sent, removedError(answer)
+		}
 		if reason = strings.Join(trailer["majorityd-reason"], ""); reason != "" {
 			err = status.Errorf(status.Code(err), "%s: %s", reason, status.Convert(err).Message())
 		}

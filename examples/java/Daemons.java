@@ -45,8 +45,11 @@ final class Daemons implements AutoCloseable {
   private static final Set<String> DECIDED = Set.of(
       "LEASE_LOST", "PRECONDITION_FAILED", "FENCED", "NOT_AN_INTEGER", "INTEGER_OVERFLOW", "REQUEST_ID_REUSED");
 
-  /** An answer, and when its request was sent. A Deadline is a moment on the monotonic clock. */
-  record Reply<A>(A answer, Deadline sent) {}
+  /**
+   * An answer, when its request was sent, and whether an earlier try may have been applied. A Deadline is a moment on
+   * the monotonic clock.
+   */
+  record Reply<A>(A answer, Deadline sent, boolean isRepeat) {}
 
   private final List<ManagedChannel> channels;
   private volatile int current;
@@ -96,7 +99,7 @@ final class Daemons implements AutoCloseable {
         var channel = ClientInterceptors.intercept(
             withToken(channels.get(index)), capture, MetadataUtils.newAttachHeadersInterceptor(headers));
         A answer = ClientCalls.blockingUnaryCall(channel, method, options, request);
-        return new Reply<>(checkBatch(answer), sent);
+        return new Reply<>(checkBatch(answer), sent, headers.containsKey(REPEAT));
       } catch (StatusRuntimeException e) {
         var details = e.getTrailers() == null ? new Metadata() : e.getTrailers();
         boolean isUnsent = e.getCause() instanceof ConnectException || e.getCause() instanceof UnknownHostException;

@@ -21,7 +21,8 @@ export class Daemons {
 
   /**
    * Repeats a request until a daemon answers or refuses it, or until the deadline on the clock of `performance.now()`.
-   * The timeout is for each try. Returns the answer, with `sent`: when the last try was sent.
+   * The timeout is for each try. Returns the answer, with `sent`: when the last try was sent, and `isRepeat`: whether
+   * an earlier one may have been applied.
    * Once the signal `stopping` is aborted, it begins no further try, and returns undefined.
    */
   async call(method, request, timeout, deadline = Infinity, stopping = undefined) {
@@ -30,7 +31,8 @@ export class Daemons {
       const [sent, index] = [performance.now(), this.#current];
       try {
         const limit = Math.min(timeout, deadline - sent);
-        return { ...(await post(this.addresses[index], method, request, limit, headers)), sent };
+        const answer = await post(this.addresses[index], method, request, limit, headers);
+        return { ...answer, sent, isRepeat: 'majorityd-repeat' in headers };
       } catch (error) {
         // After a try that may have been applied, all others must say that they are repeats.
         if (error.outcome !== 'not-applied' && !UNSENT.includes(error.code)) headers['majorityd-repeat'] = true;

@@ -18,8 +18,8 @@ class Daemons
   end
 
   # Repeats a request until a daemon answers or refuses it, or until the deadline on the clock of `Daemons.now`. The
-  # timeout is for each try. Returns the answer, and when the last try was sent.
-  # Once `stopping` returns true, it begins no further try, and returns nil.
+  # timeout is for each try. Returns the answer, when the last try was sent, and whether an earlier one may have been
+  # applied. Once `stopping` returns true, it begins no further try, and returns nil.
   def call(service, method, request, timeout, deadline = Float::INFINITY, stopping: nil)
     return if stopping&.call
 
@@ -30,7 +30,7 @@ class Daemons
     operation = stub.public_send(method, request, deadline: limit, metadata:, return_op: true)
     answer = operation.execute
     check_batch(answer, operation.trailing_metadata)
-    [answer, sent]
+    [answer, sent, metadata.key?('majorityd-repeat')]
   rescue GRPC::BadStatus => e
     # After a try that may have been applied, all others must say that they are repeats.
     metadata['majorityd-repeat'] = 'true' unless e.metadata['majorityd-outcome'] == 'not-applied' || UNSENT =~ e.details

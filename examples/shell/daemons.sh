@@ -20,10 +20,11 @@ seconds() { printf '%d.%03d' $(($1 / 1000)) $(($1 % 1000)); }
 
 # call METHOD REQUEST TIMEOUT DEADLINE
 # Repeats a request until a daemon answers, refuses it (64), or until the deadline on the clock of `now` (69). The
-# timeout is for each try. Sets `answer`, and `sent`: when the last try was sent. A call that may have been applied
-# never returns 64.
+# timeout is for each try. Sets `answer`, `sent`: when the last try was sent, and `repeat` if a failed try may have been
+# applied. Such a call never returns 64.
 call() {
-  local timeout output status problem outcome final id to recovery='' repeat=''
+  local timeout output status problem outcome final id to recovery=''
+  repeat=''
   while sent=$(now) && ((sent < $4)); do
     [[ $1 == */Reserve && ${signalled-} ]] && return 143 # a worker that stops asks for no more items
     timeout=$(($3 < $4 - sent ? $3 : $4 - sent))

@@ -136,6 +136,44 @@ def own_requests(stage: Stage) -> None:
         track.expect(stage.call("KvService/Get", key=track.name)["keyValue"]["text"] == "1", COUNTED_TWICE)
 
 
+def removed(stage: Stage) -> None:
+    """A put under the id of a cancelled item fails, unless the producer's own earlier try has stored that item."""
+    for track in stage.add("batch"):
+        stage.call("QueueService/Put", queue=track.name, items=[{"id": "own", "text": ""}])
+        stage.call("QueueService/Cancel", queue=track.name, ids=["own"])
+        track.start(stage.addresses)
+        stage.wait([track], has_ended, "the program ends", check=False)
+        track.expect(track.actors[0].exit_code() and "ITEM_REMOVED" in track.actors[0].log(), "its put did not fail")
+
+    def purge(track: Track) -> int:
+        return int(stage.call("QueueService/Purge", queue=track.name, states=["ITEM_STATE_READY"])["purged"])
+
+    # The ready-made clients give up sooner than a scene can act.
+    tracks = [track for track in stage.add("producer") if not track.client.has_streams]
+    _, addresses = start_proxy(stage, len(tracks) + 1, LOSE_UNTIL_MENDED)
+    for track, address in zip(tracks, addresses, strict=False):
+        stage.call("QueueService/ConfigureQueue", queue=track.name)
+        track.start([address])
+        stage.wait([track], purge, "the first try stores the item")
+        subprocess.run(["curl", "--silent", "--noproxy", "*", f"http://{address}/mend"], check=True)
+        stage.wait([track], lambda track: track.actors[0].exit_code() == 0, "the producer ends")
+
+
+def idle_script(stage: Stage) -> None:
+    """The shell's worker ends when it gets no more items. Its exit code says whether its jobs are done."""
+    cases = [(0, 2, "0s", "[ -e tried ] || ! touch tried"), (75, 2, "3600s", "false"), (1, 1, "0s", "false")]
+    for code, attempts, backoff, job in cases:
+        for track in stage.add("worker"):
+            if track.client.name == "shell":
+                queue = f"ends-with-{code}"
+                stage.call("QueueService/ConfigureQueue", queue=queue, maxAttempts=attempts, backoffMin=backoff)
+                stage.call("QueueService/Put", queue=queue, items=[{"text": ""}])
+                track.env["WAIT"] = "2"
+                track.start(stage.addresses, command=[EXAMPLES / "shell" / "work-queue", queue, "sh", "-c", job])
+                stage.wait([track], has_ended, "the worker ends", check=False)
+                track.expect(track.actors[0].exit_code() == code, f"it has not ended with {code}")
+
+
 def restart(stage: Stage) -> None:
     """All servers and daemons restart. The work goes on for longer than its lease, although none is granted."""
     ttl = 6 * TTL
@@ -443,6 +481,8 @@ SCENES = {
         killed,
         sidecar,
         own_requests,
+        removed,
+        idle_script,
         restart,
         no_quorum,
         answer_lost,

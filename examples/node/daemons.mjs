@@ -5,7 +5,7 @@ import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 const PAUSE = 200;
-const REFUSED = [400, 401, 403, 404, 501];
+const REFUSED = [400, 401, 403, 404, 422, 501];
 const UNSENT = ['ECONNREFUSED', 'ENOTFOUND', 'ENOENT'];
 // These reasons hold for all tries of a call.
 const DECIDED = /^(LEASE_LOST|PRECONDITION_FAILED|FENCED|NOT_AN_INTEGER|INTEGER_OVERFLOW|REQUEST_ID_REUSED)$/;
@@ -81,6 +81,6 @@ async function post(address, method, request, timeout, more) {
     .flatMap(({ error }, at) => (error ? `entry ${at}: ${error.message}` : [])).join('; ');
   if (status === 200 && !errors) return answer;
   const message = reason ? `${reason}: ${errors || answer.message}` : errors || `HTTP status ${status}`;
-  // A batch that has partly succeeded is not repeated.
+  // A batch that has partly succeeded is not repeated. It has the status 422, or 200 from a daemon of 1.2.
   throw Object.assign(new Error(message), { reason, outcome, final: final || status === 200, recovery, status });
 }

@@ -46,8 +46,8 @@ call() {
     # curl has sent nothing.
     [[ $outcome == not-applied || $outcome == [67] ]] || repeat=true
     [[ $status =~ 40[0134]|501 && (-z $repeat || $problem =~ $DECIDED) ]] && return 64
-    # A batch that has partly succeeded is not repeated.
-    [[ $status =~ 40[0134]|501 || $final || ($status == 200 && $problem) ]] && break
+    # A batch that has partly succeeded is not repeated. It has the status 422, or 200 from a daemon of 1.2.
+    [[ $status =~ 40[0134]|422|501 || $final || ($status == 200 && $problem) ]] && break
     [[ $repeat && $1 =~ /(Put|Set|BatchSet|Delete|Increment|Touch)$ ]] && jq -e "$LACKS_ID" <<<"$2" >/dev/null && break
     daemons=("${daemons[@]:1}" "${daemons[0]}")
     (($(now) + 200 < $4)) || break

@@ -648,26 +648,30 @@ class ResumeQueueResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class ListItemsRequest(_message.Message):
-    __slots__ = ("queue", "state", "page_size", "page_token", "with_payloads")
+    __slots__ = ("queue", "state", "page_size", "page_token", "with_payloads", "whole_front")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     WITH_PAYLOADS_FIELD_NUMBER: _ClassVar[int]
+    WHOLE_FRONT_FIELD_NUMBER: _ClassVar[int]
     queue: str
     state: ItemState
     page_size: int
     page_token: str
     with_payloads: bool
-    def __init__(self, queue: _Optional[str] = ..., state: _Optional[_Union[ItemState, str]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., with_payloads: bool = ...) -> None: ...
+    whole_front: bool
+    def __init__(self, queue: _Optional[str] = ..., state: _Optional[_Union[ItemState, str]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., with_payloads: bool = ..., whole_front: bool = ...) -> None: ...
 
 class ListItemsResponse(_message.Message):
-    __slots__ = ("items", "next_page_token")
+    __slots__ = ("items", "next_page_token", "is_front_whole")
     ITEMS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    IS_FRONT_WHOLE_FIELD_NUMBER: _ClassVar[int]
     items: _containers.RepeatedCompositeFieldContainer[Item]
     next_page_token: str
-    def __init__(self, items: _Optional[_Iterable[_Union[Item, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+    is_front_whole: bool
+    def __init__(self, items: _Optional[_Iterable[_Union[Item, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., is_front_whole: bool = ...) -> None: ...
 
 class RedriveRequest(_message.Message):
     __slots__ = ("queue", "ids", "all")

@@ -114,6 +114,11 @@ class Scene:
 
     # The state
 
+    def configured(self, **settings: float) -> Scene:
+        """Call it first: a change of an existing queue takes seconds."""
+        self.queue.configure(**settings)
+        return self
+
     def items(self, **states: str) -> Any:
         """Puts an item for each id, and brings it into that state or to that ending. Returns the queue."""
         queue = self.other.queue(self.name)
@@ -181,7 +186,7 @@ class Scene:
         return locks[0]
 
     def worker(self, job: Callable[[Any], object], **settings: float) -> Any:
-        self.items(a="ready").configure(**{"backoff_min": HOUR, "backoff_max": HOUR, **settings})
+        self.configured(**{"backoff_min": HOUR, "backoff_max": HOUR, **settings}).items(a="ready")
         return self.client.worker(self.name)(job)
 
     def celery(self) -> Any:
@@ -370,8 +375,8 @@ QUEUES = [
     Row("Queue.cancel", "unknown id", lambda s: s.items(a="ready").cancel("x"), MISSING),
     Row("Queue.cancel", "empty id", lambda s: s.items(a="ready").cancel(""), INVALID, a="ready"),
     Row("Queue.cancel", "leased", lambda s: bool(s.items(a="leased").cancel("a")), False, a="leased"),
-    Row("Queue.cancel", "forget_ids", lambda s: s.items(a="ready").cancel("a", forget_ids=True).changed, True,
-        a="absent"),
+    Row("Queue.cancel", "forget_ids",
+        lambda s: s.items(a="dead").cancel("a", forget_ids=True) and s.queue.put("", id="a"), "a", a="ready"),
     Row("Queue.cancel", "forget_ids after a removal",
         lambda s: last(s.items(a="purged").cancel("a", forget_ids=True), s.queue.put("", id="a")), "a", a="ready"),
     Row("Queue.reschedule", "unknown id", lambda s: s.items(a="ready").reschedule("x"), MISSING),
@@ -383,7 +388,8 @@ QUEUES = [
     Row("Queue.pause", "no queue", lambda s: s.queue.pause(), MISSING),
     Row("Queue.resume", "no queue", lambda s: s.queue.resume(), MISSING),
     Row("Queue.configure", "nothing",
-        lambda s: last(s.items(a="ready").pause(), s.queue.configure(), s.queue.counts().paused), True),
+        lambda s: last(s.configured(max_items=1).items(a="ready").configure(), s.queue.put("")),
+        Raises(Error, "QUEUE_FULL")),
     Row("Queue.configure", "invalid", lambda s: s.queue.configure(lease_ttl=0), INVALID),
     Row("Queue.counts", "no queue", lambda s: s.queue.counts(), MISSING),
     Row("Queue.item", "unknown id", lambda s: s.items(a="ready").item("x"), MISSING),
@@ -440,8 +446,9 @@ WORKERS = [
     Row("Worker.run", "ack refused",
         lambda s: s.refusing("AckThen").worker(lambda it: it.then.result(1)).run(drain=True),
         Raises(NotDrained), a="delayed"),
-    Row("Worker.run", "failures of others", lambda s: s.items(b="dead", c="delayed") and s.worker(id).run(drain=True),
-        None),
+    Row("Worker.run", "failures of others",
+        lambda s: s.configured(backoff_min=HOUR, backoff_max=HOUR).items(b="dead", c="delayed")
+        and s.worker(id).run(drain=True), None),
     Row("Worker.run", "failures of an earlier run",
         lambda s: last(pytest.raises(NotDrained, (it := s.worker(raising(Fail()))).run, drain=True),
                        it.run(drain=True)), None),
@@ -536,7 +543,7 @@ OTHERS = [
     Row("DevDaemon.take_away", "empty name", lambda s: s.dev().take_away(""), INVALID),
     Row("DevDaemon.close", "later call", lambda s: ((it := s.dev()).close(), it.take_away("a")), Raises(RuntimeError)),
     Row("Celery", "stored", lambda s: last(s.publish(), s.queue.counts().ready), 1),
-    Row("Celery", "full queue", lambda s: (s.items(a="ready").configure(max_items=1), s.publish()),
+    Row("Celery", "full queue", lambda s: s.configured(max_items=1).items(a="ready") and s.publish(),
         Raises(OperationalError, "QUEUE_FULL")),
     Row("Celery", "no binding", lambda s: s.publish(queue=None, exchange=s.name, routing_key="x"),
         Raises(majorityd_celery.Refused, "no queue is bound")),

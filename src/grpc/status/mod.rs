@@ -427,7 +427,8 @@ pub(in crate::grpc) fn partial_failure(list: &str, errors: &[Status], count: usi
         "{} of {count} entries have failed, and the others have succeeded; see `{list}`. The first error: {first}",
         errors.len()
     );
-    build(Reason::PartialFailure, Retry::Unsafe, &text, &[], None)
+    // A client that repeats every unknown outcome must not repeat this one.
+    with_headers(build(Reason::PartialFailure, Retry::Unsafe, &text, &[("final", "true")], None))
 }
 
 /// A call that would use more than a budget allows.

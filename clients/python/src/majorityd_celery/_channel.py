@@ -93,7 +93,7 @@ class Channel(base.StdChannel):
             # A queue with items never expires.
             default = IDLE_EXPIRY if declared.is_temporary else None
             declared.lifetime = arguments["x-message-ttl"] / 1000 if "x-message-ttl" in arguments else default
-        return queue_declare_ok_t(queue, 0 if _publisher.is_mailbox(queue) else self._count_ready(queue), 0)
+        return queue_declare_ok_t(queue, 0 if _publisher.is_mailbox(queue) else self._count(queue, "ready"), 0)
 
     def queue_bind(self, queue: str, exchange: str = "", routing_key: str = "", **_: object) -> None:
         if not exchange:
@@ -127,7 +127,7 @@ class Channel(base.StdChannel):
         return int(self._call_if_there("Purge", queue, PURGE_TIMEOUT, states=states).get("purged", 0))
 
     def queue_delete(self, queue: str, if_empty: bool = False, **_: object) -> None:
-        if if_empty and self._count_ready(queue):
+        if if_empty and self._count(queue, "ready", "delayed", "leased"):
             return
         link, declared = self._link, self._connection.queues.pop(queue, Declared())
         self.consumers.get().stop_listening(queue)
@@ -140,8 +140,9 @@ class Channel(base.StdChannel):
         self.consumers.get().stop_listening(queue)
         self._connection.queues.pop(queue, None)
 
-    def _count_ready(self, queue: str) -> int:
-        return int(self._call_if_there("GetQueue", queue).get("queue", {}).get("ready", 0))
+    def _count(self, queue: str, *states: str) -> int:
+        counts = self._call_if_there("GetQueue", queue).get("queue", {})
+        return sum(int(counts.get(state, 0)) for state in states)
 
     def _call_if_there(self, method: str, queue: str, timeout: float | None = None, **fields: object) -> Json:
         link = self._link

@@ -155,3 +155,11 @@ def test_purge_removes_ready_and_delayed_tasks(site):
 def test_producer_loads_no_grpc():
     program = "import sys, majorityd_celery; assert not {'grpc', 'majorityd', 'celery.worker'} & set(sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+def test_queue_with_a_delayed_task_is_not_empty(site):
+    app = site.app()
+    app.send_task("quick", ["a"], countdown=3600)
+    with app.connection_for_write() as connection:
+        connection.default_channel.queue_delete("celery", if_empty=True)
+    assert site.counts() == {"delayed": 1}

@@ -168,6 +168,7 @@ async fn batch_has_an_error_status_if_an_entry_has_failed() {
     http.call("/majority.v1.QueueService/ConfigureQueue", json!({"queue": "q", "maxItems": 1})).await;
     let put = |ids: [&str; 2]| json!({"queue": "q", "items": ids.map(|id| json!({"id": id, "text": ""}))});
     let some = http.call(path, put(["a", "b"])).await;
+    assert!(some.head.contains("majorityd-final: true"), "{}", some.head);
     let error = &some.body["results"][1]["error"];
     assert_eq!(
         (some.refusal(), &error["reason"], &error["outcome"]),

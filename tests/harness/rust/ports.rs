@@ -30,7 +30,13 @@ impl Port {
     }
 }
 
-/// Ports that stay reserved until the test program ends.
+/// Consecutive ports, because scripts in the manual compute one from another. They stay reserved until the test
+/// program ends.
 pub fn free_ports<const N: usize>() -> [u16; N] {
-    std::array::from_fn(|_| std::mem::ManuallyDrop::new(Port::reserve()).number)
+    loop {
+        let ports: [Port; N] = std::array::from_fn(|_| Port::reserve());
+        if ports.array_windows().all(|[port, next]| port.number + 1 == next.number) {
+            return ports.map(|port| std::mem::ManuallyDrop::new(port).number);
+        }
+    }
 }

@@ -88,9 +88,9 @@ fn parse_period(text: &str) -> Result<Duration, String> {
 /// Cron calls in local time, and once per period, so the time between two calls varies. Other callers
 /// ask every few minutes and rely on fixed periods. The value says which of them calls:
 ///
-/// * `2027-03-28T00:30:00.000Z single`: when `once` was called for the run. There was no other call
+/// * `2027-03-28T00:30:00.000000Z single`: when `once` was called for the run. There was no other call
 ///   since, except those of other hosts.
-/// * `2027-03-28T00:30:00.000000Z single`: the same, and the run was late. A word for that would make the value
+/// * `2027-03-28T00:30:00.000Z single`: the same, and the run may have been late. A word for that would make the value
 ///   unreadable for a host with version 1.2, which would then run the command again.
 /// * `2027-03-28T00:30:00.000Z`: there was one. The time may also be the start of the period.
 #[derive(Debug, PartialEq, Eq)]
@@ -128,13 +128,13 @@ impl LastRun {
         let text = std::str::from_utf8(text).ok()?;
         let (time, is_single) = text.strip_suffix(SINGLE).map_or((text, false), |time| (time, true));
         let called_at = humantime::parse_rfc3339(time).ok()?.duration_since(SystemTime::UNIX_EPOCH).ok()?;
-        let is_late = time.len() == "2027-03-28T00:30:00.000000Z".len();
+        let is_late = time.len() == "2027-03-28T00:30:00.000Z".len();
         Some(Self { called_at, is_single, is_late })
     }
 
     fn text(&self) -> String {
         let format =
-            if self.is_late { humantime::format_rfc3339_micros } else { humantime::format_rfc3339_millis };
+            if self.is_late { humantime::format_rfc3339_millis } else { humantime::format_rfc3339_micros };
         let time = format(SystemTime::UNIX_EPOCH + self.called_at);
         format!("{time}{}", if self.is_single { SINGLE } else { "" })
     }

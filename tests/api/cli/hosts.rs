@@ -66,6 +66,9 @@ fn call_is_due_after_most_of_the_period_unless_calls_come_often() {
         || told(stage.command(&["once", "job", "--every", &every, "--", "echo", "ran"]).output().unwrap());
     set(&format!("{} single", last(65)));
     assert_eq!(job(), (0, "ran\n".to_owned(), String::new()));
+    // After a run that was on time, which six digits say, this is a host in another time zone.
+    set(&format!("{} single", last(65).replace('Z', "000Z")));
+    assert_eq!(job(), (0, String::new(), String::new()));
     // Calls come more often than runs.
     set(&last(65));
     assert_eq!(job(), (0, String::new(), String::new()));

@@ -343,15 +343,20 @@ async fn former_lock_holder_is_fenced_off() {
 #[tokio::test]
 async fn key_can_be_written_under_any_number_of_locks() {
     let (_cluster, _served, mut client) = kv_alone().await;
-    let under = |lock: usize| v1::SetRequest { fence: fence(&format!("l{lock}"), 5), ..setting("a", "x") };
+    // Tokens rise with the time, whichever lock they belong to.
+    let under =
+        |lock: u64| v1::SetRequest { fence: fence(&format!("l{lock}"), 5 + lock), ..setting("a", "x") };
     for lock in 0..40 {
         set(&mut client, under(lock)).await;
     }
     // Also after the key was deleted, when it still remembers its fences.
     delete(&mut client, deleting("a")).await.unwrap();
     set(&mut client, under(40)).await;
-    let late = v1::SetRequest { fence: fence("l39", 4), ..setting("a", "late") };
-    failed(try_set(&mut client, late).await, Code::FailedPrecondition, "FENCED");
+    // The key remembers the first of these locks, and has forgotten the second.
+    for lock in ["l39", "l0"] {
+        let late = v1::SetRequest { fence: fence(lock, 4), ..setting("a", "late") };
+        failed(try_set(&mut client, late).await, Code::FailedPrecondition, "FENCED");
+    }
 }
 
 /// The nodes accept the write, but no reply comes back.

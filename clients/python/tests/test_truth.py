@@ -211,7 +211,7 @@ class Scene:
     # Faults. Each returns the scene.
 
     def refusing(self, method: str, *, after: int = 0) -> Scene:
-        """The daemon refuses this method after so many calls."""
+        """The daemon refuses this method after this number of calls."""
         calls: list[object] = []
 
         def refuse(request: object) -> None:

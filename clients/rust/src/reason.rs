@@ -329,7 +329,7 @@ reasons! {
     /// The servers don't allow this recovery or a lower `ttl_max`, or the cluster has changed since it was planned.
     RecoveryRefused = "RECOVERY_REFUSED", FailedPrecondition, NotApplied, NEVER,
         "Operators: correct what the message names. Before a recovery, `majorityd cluster recover` shows what each server has.";
-    /// An item of a group has had its turn during a purge, which has removed an earlier one.
+    /// An item of a group may have run during a purge, which has removed an earlier one.
     GroupGap = "GROUP_GAP", Aborted, Unknown, NEVER,
         "Check the job that the message names: it runs without an earlier item of its group. Then \
          pause the queue, and repeat the call to remove the rest.";

@@ -139,7 +139,7 @@ impl ExportArgs {
         written.persist(&name).map_err(io::Error::from)?;
         File::open(folder)?.sync_all()?;
         if records.is_err() {
-            eprintln!("majorityd: what the export has found is in {name:?}");
+            eprintln!("majorityd: the incomplete export is in {name:?}");
         }
         records
     }

@@ -291,7 +291,7 @@ impl<'a> CancelRun<'a> {
         {
             self.has_gap = true;
             eprintln!(
-                "majorityd: the item {id:?} has had its turn, although an earlier one of its group was cancelled"
+                "majorityd: the item {id:?} may have run, although an earlier one of its group was cancelled"
             );
         }
         Ok(())

@@ -65,7 +65,7 @@ pub enum KeyChange {
     },
 }
 
-/// What a daemon has done for a write so far.
+/// The steps that a daemon has taken for a write so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteProgress {
     /// The token of the first accept whose outcome is unknown.
@@ -80,7 +80,7 @@ pub struct WriteProgress {
     pub denied: Option<Token>,
 }
 
-/// What the daemon has to do before the key can decide on a write.
+/// A step that the daemon must take before the key can decide on a write.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Needs {
     /// Store these requests in the archive. Each has its serial.

@@ -58,7 +58,7 @@ pub struct PlainIds {
     pub archived: u64,
 }
 
-/// What a key knows of the fences that it has pushed out.
+/// A summary of the fences that a key has pushed out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FenceFloor {
     /// The highest of their tokens.

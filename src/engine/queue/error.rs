@@ -76,9 +76,9 @@ pub enum QueueError {
         /// The queue.
         queue: QueueName,
     },
-    /// An item of a group has had its turn during a purge, which has removed an earlier one. The purge has stopped.
+    /// An item of a group may have run during a purge, which has removed an earlier one. The purge has stopped.
     #[error(
-        "the item {id:?} of queue {queue} has had its turn, although an earlier one of its group was removed; the \
+        "the item {id:?} of queue {queue} may have run, although an earlier one of its group was removed; the \
          call has stopped there: pause the queue, and repeat it"
     )]
     GroupGap {

@@ -213,7 +213,7 @@ fn cancel_tells_of_a_gap_but_not_of_another_removal() {
         });
         let (code, _, err) = run_as_text(&daemon, &format!("cancel q --group g {endpoint}"));
         assert_eq!(code, i32::from(has_run), "{err}");
-        assert_eq!(err.contains(&format!("{:?} has had its turn", all[34])), has_run, "{err}");
+        assert_eq!(err.contains(&format!("{:?} may have run", all[34])), has_run, "{err}");
     }
 }
 

@@ -82,7 +82,7 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Fails if this item has had its turn. If all indexes have just listed it, it has not been forgotten long ago.
+    /// Fails if this item may have run. If all indexes have just listed it, it has not been forgotten long ago.
     async fn check_no_turn(&self, id: &ItemId, was_agreed: bool) -> Result<(), QueueError> {
         let has_had_turn = match self.queues.view(self.queue, Some(id.clone()), self.deadline).await? {
             Some(view) if view.state == ItemState::Done => view.ending == Ending::Acked && was_agreed,

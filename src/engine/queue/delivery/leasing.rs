@@ -62,7 +62,7 @@ impl Leaser {
     }
 
     /// Notes leases that a consumer is about to get. Those that it can't have are given back: their time is
-    /// over, a recovery has started, or the queue `is_open` no more.
+    /// over, a recovery has started, or `is_open` is false.
     pub(super) fn grant(&self, queue: &QueueName, leased: Vec<Reserved>, is_open: bool) -> Vec<Reserved> {
         // The items were leased one by one. The slowest may have taken longer than the lease of the first.
         let now = self.items.now();

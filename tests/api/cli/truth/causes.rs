@@ -1,6 +1,7 @@
 //! Messages name the true cause.
 
 use std::collections::HashMap;
+use std::fs;
 use std::future::pending;
 use std::time::Duration;
 
@@ -9,10 +10,12 @@ use axum::body::Body;
 use axum::routing::post;
 use harness::embedded::Cluster;
 use harness::in_process::told;
+use http_body_util::BodyExt as _;
 use majorityd::client::to_proto;
 use majorityd::node::embedded::After;
 use majorityd::proto::v1;
 use majorityd::proto::v1::acquire_response::Outcome;
+use prost::Message as _;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
@@ -39,6 +42,34 @@ fn purge_says_that_its_daemon_has_stopped() {
             "{said}"
         );
     }
+}
+
+#[test]
+fn incomplete_export_is_kept_beside_the_old_file() {
+    let answer = async || {
+        let record = v1::BackupRecord { record: Some(v1::backup_record::Record::HighestToken(7)) };
+        let first = v1::ExportResponse { record: Some(record), ..Default::default() };
+        let details = ErrorDetails::with_error_info("EXPORT_INCOMPLETE", "majorityd", HashMap::new());
+        let mut trailers = http::HeaderMap::new();
+        Status::with_error_details(Code::Aborted, "", details).add_header(&mut trailers).unwrap();
+        let body = Body::from(harness::raw_http2::message(&first.encode_to_vec()));
+        let body = body.with_trailers(async { Some(Ok(trailers)) });
+        ([("content-type", "application/grpc")], Body::new(body))
+    };
+    let (address, _runtime) = serve(Router::new().fallback(answer).into());
+    let folder = tempfile::tempdir().unwrap();
+    let (file, partial) = (folder.path().join("b.jsonl"), folder.path().join("b.jsonl.partial"));
+    fs::write(&file, "old").unwrap();
+    let export = |to: &str| majorityd(&["export", to, &format!("--endpoint=http://{address}")]);
+    expect(export(file.to_str().unwrap()), 1, "b.jsonl.partial");
+    assert_eq!((fs::read(&file).unwrap(), fs::read_dir(&folder).unwrap().count()), (b"old".into(), 2));
+    let daemon = daemon();
+    expect(daemon.command(&["import", partial.to_str().unwrap()]), 0, "");
+    // A pipe has no name that could warn, so its text has no end.
+    let (code, text, _) = told(export("-").output().unwrap());
+    fs::write(&file, text).unwrap();
+    assert_eq!(code, 1);
+    expect(daemon.command(&["import", file.to_str().unwrap()]), 1, "Nothing is imported");
 }
 
 #[test]

@@ -227,6 +227,8 @@ fn round_trips_do_not_depend_on_the_number_of_items() {
         round_trips(&|| call.ended().is_some())
     };
     let of_ack = || {
+        // Now the reserve reads the settings, and the list of exports with them.
+        cluster.advance(2_000);
         let lease = lease(&take(&cluster, &a));
         hold();
         let call = cluster

@@ -157,12 +157,13 @@ fn at_most(limit: usize, count: usize) -> ScenarioResult {
     guarantee(count <= limit, "more items are in flight than the limit allows")
 }
 
-/// Changes the limit at one daemon. The others learn of it up to two seconds later.
+/// Changes the limit at one daemon, and does not wait until the others have learnt of it, up to two seconds later.
 fn set_limit(cluster: &TestCluster, daemon: &Daemon, limit: u32) {
     let workflows = daemon.workflows.clone();
     let set =
         |_, deadline| async move { workflows.configure_queue(&queue(), in_flight(limit), deadline).await };
-    cluster.ask(daemon, set).expect("q nodes answer");
+    cluster.begin(daemon, set);
+    cluster.advance(10);
 }
 
 #[test]

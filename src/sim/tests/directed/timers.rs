@@ -326,7 +326,8 @@ fn export_has_the_rest_of_a_timer_despite_one_wrong_clock() {
     let cluster = cluster();
     let daemon = cluster.daemon(1, EXACT);
     set_key(&cluster, &daemon);
-    cluster.advance(19_500);
+    // The export itself waits until all daemons know of it.
+    cluster.advance(17_000);
     cluster.nodes.jump(0, 3_600);
     let records = finish(&cluster, backups(&daemon).export(everything()).try_collect());
     assert_eq!(exported_ttl(records.expect("q nodes answer")), Some(LENGTH - 20));
@@ -352,7 +353,8 @@ fn timers_run_on_while_an_export_waits_for_its_client() {
         }
         records
     });
-    cluster.advance(19_500);
+    // The export has waited for 2.5 s, until all daemons knew of it.
+    cluster.advance(17_000);
     let records = finish(&cluster, rest.try_collect());
     assert_eq!(exported_ttl(records.expect("q nodes answer")), Some(LENGTH - 20));
 }

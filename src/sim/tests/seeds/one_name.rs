@@ -14,7 +14,7 @@ use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, Terms};
 use majorityd_engine::queue::{ItemContent, Leased, NewItem, QueueOptionsPatch};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::runtime::mutant::switch_on;
-use majorityd_engine::types::ids::{Key, LockName, QueueName, RequestId};
+use majorityd_engine::types::ids::{Key, LockName, NumberedId, QueueName, RequestId};
 use parking_lot::Mutex;
 
 use super::fleet::{Fleet, one_item};
@@ -32,7 +32,10 @@ type CallResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
+    /// With numbered ids, as our clients send them.
     Counter,
+    /// With random ids, which the key has to archive.
+    PlainCounter,
     /// Released at once.
     Lock,
     /// Of 20, held for 50 ms.
@@ -141,7 +144,9 @@ impl Case {
         }
         let length = match self.load {
             _ if self.slow_daemons > 0 => SECOND * 60,
-            Load::Counter | Load::Lock | Load::Semaphore => (round_trip * 1_000).max(SECOND * 2),
+            Load::Counter | Load::PlainCounter | Load::Lock | Load::Semaphore => {
+                (round_trip * 1_000).max(SECOND * 2)
+            }
             Load::Queue => (round_trip * 100).max(SECOND * 2),
             Load::InFlight | Load::Rate => SECOND * 10,
         };
@@ -196,7 +201,7 @@ impl Caller {
 
     async fn prepare(self) -> CallResult {
         let (patch, hundreds) = match self.load {
-            Load::Counter | Load::Lock | Load::Semaphore | Load::Queue => return Ok(()),
+            Load::Counter | Load::PlainCounter | Load::Lock | Load::Semaphore | Load::Queue => return Ok(()),
             Load::InFlight => (QueueOptionsPatch { max_in_flight: Some(10), ..Default::default() }, 3),
             Load::Rate => (QueueOptionsPatch { rate_limit: Some(100), ..Default::default() }, 17),
         };
@@ -224,13 +229,15 @@ impl Caller {
     async fn call(&self) -> CallResult {
         let SimDaemon { keys, locks, queues, cluster, .. } = &*self.daemon;
         let work = match self.load {
-            Load::Counter | Load::Lock | Load::Rate | Load::Queue => Duration::ZERO,
+            Load::Counter | Load::PlainCounter | Load::Lock | Load::Rate | Load::Queue => Duration::ZERO,
             Load::Semaphore => SECOND / 20,
             Load::InFlight => SECOND,
         };
         match self.load {
-            Load::Counter => {
-                let request = Some(RequestId(0, cluster.runtime.entropy.next_u64()));
+            Load::Counter | Load::PlainCounter => {
+                let random = cluster.runtime.entropy.next_u64();
+                let numbered = NumberedId { caller: random >> 24, number: 1 }.into();
+                let request = Some(if self.load == Load::Counter { numbered } else { RequestId(0, random) });
                 let mutation =
                     Mutation { request, ..Write::Increment { delta: 1, initial: 0, ttl: None }.into() };
                 keys.write(&Key::parse("one").expect("a good name"), mutation, self.deadline()).await?;
@@ -294,7 +301,15 @@ fn one_name_table() {
     println!(
         "load      daemons  ms  calls/s  operations/call  longest call, ms  longest extension, ms  errors"
     );
-    for load in [Load::Counter, Load::Lock, Load::Semaphore, Load::InFlight, Load::Rate, Load::Queue] {
+    for load in [
+        Load::Counter,
+        Load::PlainCounter,
+        Load::Lock,
+        Load::Semaphore,
+        Load::InFlight,
+        Load::Rate,
+        Load::Queue,
+    ] {
         for (round_trip_ms, daemons) in
             [1, 10].into_iter().flat_map(|ms| [1, 8, 32, 100].map(|count| (ms, count)))
         {

@@ -31,6 +31,16 @@ fn counter_serves_all_daemons_in_turn() {
     );
 }
 
+/// Each write takes two turns: one before it looks into the archive, and one after.
+#[test]
+fn counter_serves_all_daemons_with_plain_ids() {
+    let figures = without_errors(&Case::of(Load::PlainCounter));
+    assert!(
+        figures.per_second >= 20.0 && figures.longest_call.as_millis() <= 2_000,
+        "turns are slow or unfair"
+    );
+}
+
 #[test]
 fn counter_starves_daemons_without_turns() {
     for mutant in [Mutant::NoTurns, Mutant::RivalIsNotAsked] {

@@ -86,6 +86,8 @@ impl ItemBackup {
         {
             let before = Item {
                 content: *content,
+                // That attempt has not failed, so the job must not die of it after a restore.
+                attempts: item.attempts.saturating_sub(1),
                 result: None,
                 ending: Ending::Unknown,
                 left_out: EffectSet::default(),

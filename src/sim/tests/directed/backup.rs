@@ -235,6 +235,9 @@ fn export_has_a_job_that_is_finished_meanwhile() {
         assert_eq!(work(&export(&cluster, &b)), [""; 0], "a later export has a job that was done before");
         cluster.advance(90_000);
         assert!(!has_record(), "the item is kept after the export");
+        let has_used_attempt =
+            |record: &_| matches!(record, BackupRecord::Item(_, item) if item.view.attempts > 0);
+        assert!(!records.iter().any(has_used_attempt), "the job may be dead after a restore");
         guarantee(was_kept && work(&records) == ["work"], "the backup lacks a job that existed at its start")
     });
 }

@@ -53,7 +53,7 @@ impl Client {
         if !left_out.is_empty() {
             let message = format!(
                 "the item {id:?} is done, but its effects at the positions {left_out:?} were left out: another client \
-                 has made them impossible"
+                 has changed the key of an increment, or the id of a put is that of a removed item"
             );
             // A worker drops the error of a handler whose item is done.
             tracing::warn!(queue, "{message}");

@@ -104,6 +104,9 @@ pub(super) fn effect_notes(request: &v1::AckThenRequest, answer: &v1::AckThenRes
         let how = match v1::EffectOutcome::try_from(*outcome).unwrap_or_default() {
             v1::EffectOutcome::Applied => return None,
             v1::EffectOutcome::Pending => "is still to come",
+            v1::EffectOutcome::LeftOut if matches!(effect.effect, Some(Effect::Put(_))) => {
+                "was left out: the queue still knows the id, whose item was removed"
+            }
             v1::EffectOutcome::LeftOut => "was left out: another client changed the key during the ack",
             v1::EffectOutcome::Duplicate => "has put nothing: the queue knows the id",
             v1::EffectOutcome::Unspecified => "has an outcome that only a newer daemon has",

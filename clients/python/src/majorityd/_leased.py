@@ -158,11 +158,17 @@ async def check_effects(item: BaseItem[Any], answer: queue_pb2.AckThenResponse) 
             positions.update(found.item.left_out_effects)
             is_pending = found.item.effects_pending
     effects = item._then._request.effects
-    if keys := ", ".join(repr(effects[at].increment.key) for at in sorted(positions) if at < len(effects)):
-        problem = f"{item} is done, but the increment of {keys} was left out: the key changed during the ack"
+    if problems := "; ".join(_left_out(effects[at]) for at in sorted(positions) if at < len(effects)):
+        problem = f"{item} is done, but {problems}"
         raise Error(problem, code=grpc.StatusCode.FAILED_PRECONDITION, reason="PARTIAL_FAILURE")
     if is_pending:
         raise OutcomeUnknown(f"{item} is done, but its effects are still to come")
+
+
+def _left_out(effect: queue_pb2.Effect) -> str:
+    if effect.HasField("put"):
+        return f"the put into {effect.put.queue!r} was left out: its id is that of a removed item"
+    return f"the increment of {effect.increment.key!r} was left out: the key changed during the ack"
 
 
 def nack_of(

@@ -41,8 +41,8 @@ impl Queues {
         fits.then_some(()).ok_or_else(|| QueueError::QueueFull { queue: queue.clone(), items, max })
     }
 
-    /// Puts the item if its id still has the ticket. Returns whether the id was known; `None` if there was no
-    /// ticket.
+    /// Puts the item if its id still has the ticket. Returns [`ItemAnswer::Put`], [`ItemAnswer::Known`], or
+    /// [`ItemAnswer::NotReady`] if there was no ticket.
     pub(crate) async fn redeem(
         &self,
         ticket: Ticket,
@@ -50,7 +50,7 @@ impl Queues {
         id: &ItemId,
         item: &NewItem,
         deadline: Moment,
-    ) -> Result<Option<bool>, RegisterError> {
+    ) -> Result<ItemAnswer, RegisterError> {
         let NewItem { content, delay, .. } = item;
         self.options.create_for_items(queue, deadline).await?;
         let order = match &content.group {
@@ -62,14 +62,13 @@ impl Queues {
             self.items.change(queue, id, self.redemption(ticket, item, order), deadline).await?;
         guard.disarm();
         self.items.meter().put.add((answer == ItemAnswer::Put).into());
-        let is_known = matches!(answer, ItemAnswer::Known(_));
-        self.items.meter().duplicates.add(is_known.into());
+        self.items.meter().duplicates.add(matches!(answer, ItemAnswer::Known(_)).into());
         if content.group.is_none() && answer == ItemAnswer::Put {
             self.wait_queues.note_ready(queue, id, content, order, *delay);
         }
         self.heads.pass_on(queue, work, deadline).await;
         self.keep_queue(queue, deadline).await;
-        Ok((answer != ItemAnswer::NotReady).then_some(is_known))
+        Ok(answer)
     }
 
     /// Removes the ticket of a put that will not happen. The id may have an item whose turn has ended.

@@ -31,7 +31,7 @@ pub enum EffectOutcome {
     Applied,
     /// It is still to come.
     Pending,
-    /// It had become impossible.
+    /// An increment had become impossible, or the id of a put was that of a removed item.
     LeftOut,
     /// Nothing was put, because the id was known.
     Duplicate,

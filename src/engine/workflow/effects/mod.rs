@@ -18,8 +18,8 @@ use super::chore::{Chore, ChoreChange, Chores};
 use super::{AckEffect, WorkflowError};
 use crate::consensus::register::RegisterError;
 use crate::kv::{Keys, KvError, Write};
-use crate::queue::item::{ItemChange, persist};
-use crate::queue::{EffectSet, QueueError, Queues};
+use crate::queue::item::{ItemAnswer, ItemChange, persist};
+use crate::queue::{EffectSet, Ending, QueueError, Queues};
 use crate::runtime::{Moment, mutant};
 use crate::types::ticket::Ticket;
 
@@ -144,8 +144,10 @@ impl Effects {
         let (is_by_this_call, outcome) = match step {
             EffectStep::Put(queue, id, item) => {
                 match self.queues.redeem(ticket, queue, &id, item, deadline).await? {
-                    Some(true) => (true, EffectOutcome::Duplicate),
-                    is_known => (is_known.is_some(), EffectOutcome::Applied),
+                    ItemAnswer::Known(Ending::Unknown | Ending::Acked) => (true, EffectOutcome::Duplicate),
+                    // The item with this id was removed, so the job has not run, and will not.
+                    ItemAnswer::Known(_) => (false, EffectOutcome::LeftOut),
+                    answer => (answer != ItemAnswer::NotReady, EffectOutcome::Applied),
                 }
             }
             EffectStep::Write(key, write) => match self.keys.redeem(key, ticket, &write, deadline).await? {

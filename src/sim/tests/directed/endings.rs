@@ -141,6 +141,28 @@ fn answer_and_item_tell_of_an_increment_that_is_left_out() {
 }
 
 #[test]
+fn answer_and_item_tell_of_a_put_under_the_id_of_a_removed_item() {
+    let (cluster, a, _) = two();
+    put(&cluster, &a, "purged");
+    cluster
+        .ask(
+            &a,
+            |queues, deadline| async move { queues.purge(&queue(), &[ItemState::Ready], deadline).await },
+        )
+        .expect("q nodes answer");
+    put(&cluster, &a, "job");
+    let lease = lease(&take(&cluster, &a));
+    let workflows = a.workflows.clone();
+    let effects = ["job", "purged"].map(|id| AckEffect::Put(queue(), new_item(Some(id), ""))).into();
+    let acked = cluster.ask(&a, |_, deadline| async move {
+        workflows.ack_then(&queue(), lease, effects, None, deadline).await
+    });
+    assert_eq!(acked.expect("q nodes answer").effects, [EffectOutcome::Duplicate, EffectOutcome::LeftOut]);
+    let item = waiting(&cluster, &a, "job").ended().expect("it is done").expect("it is there");
+    assert!(item.left_out.positions().eq([1]));
+}
+
+#[test]
 fn answer_tells_of_effects_that_are_still_to_come() {
     let result = at_every_message(|calls| {
         let (cluster, a, b) = two();

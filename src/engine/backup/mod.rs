@@ -163,10 +163,21 @@ impl Backups {
         let (items, others): (Vec<_>, Vec<_>) = records
             .into_iter()
             .partition(|record| matches!(record, BackupRecord::Item(..) | BackupRecord::Schedule(..)));
+        let replaced = others.iter().filter(|_| overwrite).find_map(|record| match record {
+            BackupRecord::Queue(queue, _) => Some(queue.clone()),
+            _ => None,
+        });
         let mut results = Vec::new();
         for records in [others, items] {
             let imports = stream::iter(records).map(|record| self.import_one(record, overwrite, deadline));
             results.extend(imports.buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await?);
+        }
+        if let Some(queue) = replaced {
+            // One wait serves all queues.
+            self.queues
+                .wait_for_daemons(&queue, deadline)
+                .await
+                .map_err(|_| RegisterError::OutcomeUnknown)?;
         }
         Ok(results)
     }

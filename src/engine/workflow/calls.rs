@@ -109,11 +109,12 @@ impl Workflows {
         deadline: Moment,
     ) -> Result<QueueOptions, QueueError> {
         self.queues.check_open()?;
-        let (before, options) = self.queues.options.configure(queue, patch, deadline).await?;
+        let (options, spreading) = self.queues.options.configure(queue, patch, deadline).await?;
         self.watch_expiry(queue, &options, deadline).await;
         self.queues.wait_queues.wake_for_waiters(queue);
-        if before.is_some_and(|before| before != options) {
+        if let Some(token) = spreading {
             self.queues.wait_for_daemons(queue, deadline).await?;
+            self.queues.options.note_spread(queue, token, deadline).await;
         }
         Ok(options)
     }

@@ -16,6 +16,7 @@ use crate::consensus::register::{Names, RegisterError, Registers, StampKind};
 use crate::queue::exports::RunningExports;
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
+use crate::types::token::Token;
 
 /// After this time all daemons use changed settings.
 pub const MAX_AGE: Duration = Duration::from_secs(2);
@@ -145,7 +146,7 @@ impl OptionsCache {
     ) -> Result<QueueOptions, RegisterError> {
         match self.recent(queue, deadline).await? {
             Some(options) => Ok(options),
-            None => Ok(self.configure(queue, QueueOptionsPatch::default(), deadline).await?.1),
+            None => Ok(self.configure(queue, QueueOptionsPatch::default(), deadline).await?.0),
         }
     }
 
@@ -157,16 +158,21 @@ impl OptionsCache {
         Ok(())
     }
 
-    /// Returns the settings before, and those afterwards.
+    /// Returns the new settings. With a token, some daemons may still use older ones.
     pub async fn configure(
         &self,
         queue: &QueueName,
         patch: QueueOptionsPatch,
         deadline: Moment,
-    ) -> Result<(Option<QueueOptions>, QueueOptions), RegisterError> {
-        let QueueAnswer { before, options } =
+    ) -> Result<(QueueOptions, Option<Token>), RegisterError> {
+        let QueueAnswer { options, spreading, .. } =
             self.change(queue, QueueChange::Configure(patch), deadline).await?;
-        Ok((before, options.expect("this change creates the queue")))
+        Ok((options.expect("this change creates the queue"), spreading))
+    }
+
+    /// Notes that all daemons use the change with this token. If that fails, the next call waits for them again.
+    pub async fn note_spread(&self, queue: &QueueName, token: Token, deadline: Moment) {
+        _ = self.change(queue, QueueChange::Spread(token), deadline).await;
     }
 
     /// Stores exported settings. Returns whether it did.

@@ -8,7 +8,7 @@ use super::value::{QueueOptions, QueueOptionsPatch, QueueValue};
 use crate::consensus::register::{Attempt, Kind, MemoryNeed, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::types::kind::KIND_QUEUE;
-use crate::types::token::Ballot;
+use crate::types::token::{Ballot, Token};
 
 /// The kind of register that stores the settings of a queue.
 #[derive(Debug)]
@@ -36,6 +36,8 @@ pub enum QueueChange {
     Touch,
     /// Delete the queue if this is still its last use.
     Expire(Stamp),
+    /// Note that all daemons use the change with this token.
+    Spread(Token),
 }
 
 /// The answer to a [`QueueChange`].
@@ -45,6 +47,8 @@ pub struct QueueAnswer {
     pub before: Option<QueueOptions>,
     /// The settings after the change; `None` if the queue does not exist.
     pub options: Option<QueueOptions>,
+    /// [`QueueValue::spreading`] after the change.
+    pub spreading: Option<Token>,
 }
 
 impl Kind for QueueKind {
@@ -67,7 +71,7 @@ impl Kind for QueueKind {
         attempt: &Attempt<'_>,
     ) -> Verdict<QueueValue, QueueAnswer> {
         let before = old.options.clone();
-        let answer = |options| QueueAnswer { before: old.options.clone(), options };
+        let answer = |options, spreading| QueueAnswer { before: old.options.clone(), options, spreading };
         let options = match change {
             QueueChange::Configure(patch) => Some(patch.applied_to(before.unwrap_or_default())),
             QueueChange::Restore { options, overwrite } if *overwrite || before.is_none() => {
@@ -77,15 +81,21 @@ impl Kind for QueueKind {
                 before.map(|options| QueueOptions { is_paused: *is_paused, ..options })
             }
             QueueChange::Create => Some(before.unwrap_or_default()),
-            QueueChange::Touch => before,
+            QueueChange::Touch | QueueChange::Spread(_) => before,
             QueueChange::Remove => None,
             QueueChange::Expire(used) if old.used == Some(*used) => None,
             QueueChange::Restore { .. } | QueueChange::Expire(_) => {
-                return Verdict::Unchanged(answer(before));
+                return Verdict::Unchanged(answer(before, old.spreading));
             }
         };
         let used = options.as_ref().is_some_and(QueueOptions::can_expire).then(|| attempt.stamp());
-        Verdict::of(old, QueueValue { options: options.clone(), used }, answer(options))
+        let is_replaced = old.options.is_some() && old.options != options;
+        let spreading = if is_replaced && matches!(change, QueueChange::Configure(_)) {
+            Some(attempt.token())
+        } else {
+            old.spreading.filter(|token| options.is_some() && *change != QueueChange::Spread(*token))
+        };
+        Verdict::of(old, QueueValue { options: options.clone(), used, spreading }, answer(options, spreading))
     }
 
     fn need(_: &str, change: &QueueChange, old: &QueueValue, new: &QueueValue) -> MemoryNeed {

@@ -14,14 +14,14 @@ fn ballot() -> Ballot {
     Ballot { token: Token::new(100).expect("a small number"), proposer: ProposerId(1) }
 }
 
-const NO_QUEUE: QueueAnswer = QueueAnswer { before: None, options: None };
+const NO_QUEUE: QueueAnswer = QueueAnswer { before: None, options: None, spreading: None };
 
 fn changed_to(options: QueueOptions) -> QueueAnswer {
-    QueueAnswer { before: Some(QueueOptions::default()), options: Some(options) }
+    QueueAnswer { before: Some(QueueOptions::default()), options: Some(options), spreading: None }
 }
 
 fn stays(options: QueueOptions) -> QueueAnswer {
-    QueueAnswer { before: Some(options.clone()), options: Some(options) }
+    QueueAnswer { before: Some(options.clone()), options: Some(options), spreading: None }
 }
 
 #[test]
@@ -35,12 +35,19 @@ fn configure_creates_queue_and_keeps_other_settings() {
     let Verdict::Changed(created, answer) = apply(&configure(None), &QueueValue::default()) else {
         panic!("the queue was not created")
     };
-    assert_eq!(answer, QueueAnswer { before: None, options: Some(QueueOptions::default()) });
+    assert_eq!(answer, QueueAnswer { before: None, options: Some(QueueOptions::default()), spreading: None });
     let Verdict::Changed(bounded, answer) = apply(&configure(Some(9)), &created) else {
         panic!("the settings did not change")
     };
     let options = QueueOptions { max_items: 9, ..QueueOptions::default() };
-    assert_eq!(answer, changed_to(options.clone()));
+    let spreading = Some(ballot().token);
+    assert_eq!(answer, QueueAnswer { spreading, ..changed_to(options.clone()) });
+    let repeat = Verdict::Unchanged(QueueAnswer { spreading, ..stays(options.clone()) });
+    assert_eq!(apply(&configure(Some(9)), &bounded), repeat);
+    assert_eq!(apply(&QueueChange::Spread(Token::ZERO), &bounded), repeat);
+    let Verdict::Changed(bounded, _) = apply(&QueueChange::Spread(ballot().token), &bounded) else {
+        panic!("the change is still spreading")
+    };
     assert_eq!(apply(&configure(None), &bounded), Verdict::Unchanged(stays(options)));
     assert!(QueueKind::is_listed(&bounded));
     let Verdict::Changed(paused, _) = apply(&QueueChange::Pause(true), &bounded) else {
@@ -50,7 +57,7 @@ fn configure_creates_queue_and_keeps_other_settings() {
     assert_eq!(apply(&configure(None), &paused), Verdict::Unchanged(stays(expected)));
     let removed = Verdict::Changed(
         QueueValue::default(),
-        QueueAnswer { before: bounded.options.clone(), options: None },
+        QueueAnswer { before: bounded.options.clone(), options: None, spreading: None },
     );
     assert_eq!(apply(&QueueChange::Remove, &bounded), removed);
     let nothing = QueueValue::default();
@@ -62,7 +69,7 @@ fn configure_creates_queue_and_keeps_other_settings() {
 #[test]
 fn encoded_settings_decode_unchanged() {
     let options = QueueOptions { max_items: 7, ..QueueOptions::default() };
-    let value = QueueValue { options: Some(options), ..Default::default() };
+    let value = QueueValue { options: Some(options), used: None, spreading: Some(ballot().token) };
     assert_eq!(QueueValue::decode(&record_of::<QueueKind>(ballot(), &value)), Ok(value));
 }
 
@@ -74,9 +81,9 @@ fn restore_keeps_existing_settings_unless_it_overwrites() {
         let change = QueueChange::Restore { options: options.clone(), overwrite };
         QueueKind::apply(&change, old, &Attempt::new(ballot(), &ages))
     };
-    let existing = QueueValue { options: Some(QueueOptions::default()), used: None };
-    let restored = QueueValue { options: Some(options.clone()), used: None };
-    let created = QueueAnswer { before: None, options: Some(options.clone()) };
+    let existing = QueueValue { options: Some(QueueOptions::default()), ..Default::default() };
+    let restored = QueueValue { options: Some(options.clone()), ..Default::default() };
+    let created = QueueAnswer { before: None, options: Some(options.clone()), spreading: None };
     assert_eq!(restore(false, &QueueValue::default()), Verdict::Changed(restored.clone(), created));
     assert_eq!(restore(false, &existing), Verdict::Unchanged(stays(QueueOptions::default())));
     assert_eq!(restore(true, &existing), Verdict::Changed(restored, changed_to(options.clone())));
@@ -99,7 +106,7 @@ fn queue_expires_only_if_it_was_not_used_since() {
         panic!("no use was noted")
     };
     let expire = || QueueChange::Expire(created.used.expect("the queue can expire"));
-    let removed = QueueAnswer { before: Some(options.clone()), options: None };
+    let removed = QueueAnswer { before: Some(options.clone()), options: None, spreading: None };
     assert_eq!(apply(expire(), &created, 3), Verdict::Changed(QueueValue::default(), removed));
     assert_eq!(apply(expire(), &touched, 3), Verdict::Unchanged(stays(options)));
     assert_eq!(apply(QueueChange::Touch, &QueueValue::default(), 3), Verdict::Unchanged(NO_QUEUE));
@@ -124,7 +131,7 @@ fn stored_bytes_stay_as_they_were_released() {
     // The version, the length, and for each field eight times its tag and its value.
     let all = [3, 22, 8, 1, 16, 2, 24, 3, 32, 4, 40, 5, 48, 6, 56, 1, 64, 8, 72, 9, 80, 10, 88, 11];
     for (options, bytes) in [(zero, &[3, 0][..]), (numbered, &all)] {
-        let value = QueueValue { options: Some(options), used: None };
+        let value = QueueValue { options: Some(options), ..Default::default() };
         assert_eq!(value.encode(), bytes);
         assert_eq!(QueueValue::decode(&record_of::<QueueKind>(ballot(), &value)), Ok(value));
     }

@@ -10,6 +10,7 @@ use super::value::{QueueOptions, QueueValue};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
 use crate::types::duration::millis;
+use crate::types::token::Token;
 
 macro_rules! stored_form {
     ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident $bounds:tt, $tag:tt, $if_absent:ident;)*) => {
@@ -19,6 +20,8 @@ macro_rules! stored_form {
             $(#[prost(uint64, optional, tag = $tag)] $name: Option<u64>,)*
             #[prost(bool, tag = "7")]
             is_paused: bool,
+            #[prost(uint64, optional, tag = "12")]
+            spreading: Option<u64>,
         }
 
         impl StoredOptions {
@@ -47,7 +50,11 @@ with_queue_settings!(stored_form);
 impl QueueValue {
     /// The stored bytes.
     pub fn encode(&self) -> Bytes {
-        self.options.as_ref().map_or_else(Bytes::new, |options| stored::write(&StoredOptions::of(options)))
+        let Some(options) = &self.options else { return Bytes::new() };
+        stored::write(&StoredOptions {
+            spreading: self.spreading.map(Token::get),
+            ..StoredOptions::of(options)
+        })
     }
 
     /// Reads the value in a record.
@@ -55,7 +62,11 @@ impl QueueValue {
     /// # Errors
     /// A description of the damage, for log and error messages.
     pub fn decode(record: &Record) -> Result<Self, String> {
-        let options = stored::read(record, "a queue's settings")?.map(StoredOptions::load);
-        Ok(Self { options, used: StoredForm::of(record).stamp(0) })
+        let stored: Option<StoredOptions> = stored::read(record, "a queue's settings")?;
+        Ok(Self {
+            options: stored.map(StoredOptions::load),
+            used: StoredForm::of(record).stamp(0),
+            spreading: stored.and_then(|stored| Token::new(stored.spreading?)),
+        })
     }
 }

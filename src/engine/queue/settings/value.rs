@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::table::{IfAbsent, SECOND, with_queue_settings};
 use crate::node::operation::Stamp;
 use crate::types::limits;
+use crate::types::token::Token;
 
 macro_rules! types {
     ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident $bounds:tt, $tag:tt, $if_absent:ident;)*) => {
@@ -71,4 +72,6 @@ pub struct QueueValue {
     pub options: Option<QueueOptions>,
     /// The last use of a queue that can expire.
     pub used: Option<Stamp>,
+    /// The token of the last change by a client, until its call has waited for all daemons.
+    pub spreading: Option<Token>,
 }

@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
-use majorityd_engine::queue::{QueueError, QueueOptionsPatch};
+use majorityd_engine::backup::BackupRecord;
+use majorityd_engine::queue::{QueueError, QueueOptions, QueueOptionsPatch};
 use majorityd_engine::runtime::mutant::Mutant;
 
+use super::backup::backups;
 use super::cluster::{ACCEPT, Daemon, EXACT, Link, TestCluster};
 use super::nodes::{fails_only_without, guarantee};
 use super::queues::{cluster, configure, put, putting, queue, reserve, reserving};
@@ -78,6 +80,42 @@ fn changed_limit_holds_at_all_daemons() {
             refused.ended().expect("it is answered").unwrap()[0].is_err(),
             "the queue is above its limit",
         )
+    });
+}
+
+/// Two hosts start at the same time, and configure the queue alike.
+#[test]
+fn repeat_of_a_change_waits_only_while_that_spreads() {
+    let (cluster, a, b) = two();
+    let begin = || {
+        let workflows = a.workflows.clone();
+        let patch = QueueOptionsPatch { max_items: Some(2), ..Default::default() };
+        let call = cluster.begin(&a, |_, deadline| async move {
+            workflows.configure_queue(&queue(), patch, deadline).await
+        });
+        cluster.advance(100);
+        call
+    };
+    begin();
+    let repeat = begin();
+    while repeat.ended().is_none() {
+        cluster.advance(100);
+    }
+    let refused = putting(&cluster, &b, "third");
+    cluster.advance(500);
+    assert!(refused.ended().expect("it is answered").unwrap()[0].is_err(), "the queue is above its limit");
+    assert!(begin().ended().is_some(), "a call that changes nothing has waited");
+}
+
+#[test]
+fn imported_pause_holds_at_all_daemons() {
+    fails_only_without(Mutant::SettingsUnawaited, || {
+        let (cluster, a, b) = two();
+        let records =
+            vec![BackupRecord::Queue(queue(), QueueOptions { is_paused: true, ..Default::default() })];
+        let backups = backups(&a);
+        cluster.ask(&a, |_, deadline| async move { backups.import(records, true, deadline).await }).unwrap();
+        guarantee(reserve(&cluster, &b, 30).is_none(), "a job began after the pause")
     });
 }
 

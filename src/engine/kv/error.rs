@@ -54,8 +54,8 @@ pub enum KvError {
     },
     /// The key may have forgotten a higher token of the lock, and the lock does not confirm this one. Nothing happened.
     #[error(
-        "token {token} of lock {lock} is out of date: the lock no longer has it, and a later holder may have written \
-         {key}; nothing happened"
+        "token {token} is not the latest of lock {lock} in this cluster, and {key} was written under too many locks \
+         to know that no later holder has written it; nothing happened"
     )]
     Unconfirmed {
         /// The key.

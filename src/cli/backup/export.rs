@@ -11,6 +11,7 @@ use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
 use majorityd_command::failure::{Failed, reason_name};
 use majorityd_command::output::{Output, print_json, print_line};
 use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
 use tonic::{Request, Status};
 
 use super::format::BackupWriter;
@@ -76,6 +77,8 @@ enum ExportError {
     /// All records are written, but jobs may be missing.
     #[error(transparent)]
     Incomplete(Status),
+    #[error("a signal has stopped the export")]
+    Stopped(SignalKind),
 }
 
 impl ExportArgs {
@@ -92,6 +95,7 @@ impl ExportArgs {
                 Failed::Call(status).print(&daemons);
                 EXIT_FAILURE
             }
+            Err(ExportError::Stopped(signal)) => 128 + signal.as_raw_value() as u8,
             Err(ExportError::Write(error)) => {
                 eprintln!("majorityd: can't write to {:?}: {error}", self.file);
                 EXIT_FAILURE
@@ -102,19 +106,35 @@ impl ExportArgs {
     }
 
     async fn export(&self, daemons: &mut Daemons) -> Result<(), ExportError> {
-        if self.file == Path::new("-") || self.file == Path::new("/dev/stdout") {
+        if self.is_stdout() {
             return self.write(daemons, io::stdout(), false).await.map(drop);
         }
         let records = match fs::metadata(&self.file) {
             // A pipe or a device must not be replaced.
             Ok(found) if !found.is_file() => self.write(daemons, File::create(&self.file)?, false).await?,
-            _ => self.replace_file(daemons).await?,
+            // A signal would leave the unfinished file behind.
+            _ => {
+                let (mut terminate, mut interrupt) =
+                    (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+                tokio::select! {
+                    records = self.replace_file(daemons) => records?,
+                    _ = terminate.recv() => return Err(ExportError::Stopped(SignalKind::terminate())),
+                    _ = interrupt.recv() => return Err(ExportError::Stopped(SignalKind::interrupt())),
+                }
+            }
         };
         match self.output {
             Output::Json => print_json(&json!({ "records": records })),
             Output::Text => print_line(&format!("Exported {records} records to {}.", self.file.display())),
         }
         Ok(())
+    }
+
+    /// It has many names, such as `/dev/fd/1`.
+    fn is_stdout(&self) -> bool {
+        let [named, stdout] = [rustix::fs::stat(&self.file), rustix::fs::fstat(io::stdout())]
+            .map(|file| file.ok().map(|file| (file.st_dev, file.st_ino)));
+        self.file == Path::new("-") || named.is_some() && named == stdout
     }
 
     /// Writes a file beside the wanted one, and renames it when it is complete and on disk.
@@ -167,7 +187,7 @@ impl ExportArgs {
         };
         let mut stream = daemons.ask(Daemons::backup, message, CALL_TIMEOUT, call).await?;
         let mut counter = RecordCounter::new();
-        let is_shown = self.file == Path::new("-") && io::stdout().is_terminal();
+        let is_shown = self.is_stdout() && io::stdout().is_terminal();
         let now = UNIX_EPOCH + Duration::from_millis(system::runtime().clock.wall_unix_ms());
         let time = humantime::format_rfc3339_seconds(now).to_string();
         let mut backup = BackupWriter::begin(BufWriter::new(out), time)?;

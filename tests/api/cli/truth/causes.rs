@@ -10,16 +10,18 @@ use axum::body::Body;
 use axum::routing::post;
 use harness::embedded::Cluster;
 use harness::in_process::told;
+use harness::waiting::eventually;
 use http_body_util::BodyExt as _;
 use majorityd::client::to_proto;
 use majorityd::node::embedded::After;
 use majorityd::proto::v1;
 use majorityd::proto::v1::acquire_response::Outcome;
 use prost::Message as _;
+use rustix::process::Signal;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use crate::cli::{daemon, expect, majorityd, no_daemon, serve};
+use crate::cli::{daemon, expect, majorityd, no_daemon, runtime, serve, signal};
 
 /// The transport reports a daemon that is killed like this.
 async fn death() -> http::Response<Body> {
@@ -70,6 +72,18 @@ fn incomplete_export_is_kept_beside_the_old_file() {
     fs::write(&file, text).unwrap();
     assert_eq!(code, 1);
     expect(daemon.command(&["import", file.to_str().unwrap()]), 1, "Nothing is imported");
+}
+
+#[test]
+fn stopped_export_leaves_no_file() {
+    let (address, _runtime) = serve(Router::new().fallback(pending::<()>).into());
+    let folder = tempfile::tempdir().unwrap();
+    let mut export = majorityd(&["export", "b.jsonl", &format!("--endpoint=http://{address}")]);
+    let export = export.current_dir(&folder).spawn().unwrap();
+    let files = || fs::read_dir(&folder).unwrap().count();
+    runtime().block_on(eventually("the file", || (files() == 1).then_some(())));
+    signal(&export, Signal::TERM);
+    assert_eq!((told(export.wait_with_output().unwrap()).0, files()), (128 + 15, 0));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use majorityd_engine::consensus::register::proposer::{
     Cancellation, ChangeOutcome, Proposer, RoundChange, RoundResult, WarmPromise,
 };
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
-use majorityd_engine::types::ids::{NodeIndex, ProposerId, RequestId};
+use majorityd_engine::types::ids::{NodeIndex, NumberedId, ProposerId};
 use majorityd_engine::types::quorum::ClusterSize;
 use majorityd_engine::types::token::{Ballot, Token};
 
@@ -278,7 +278,8 @@ impl<K: Subject> Daemon<K> {
     fn begin(&mut self) {
         let Setup { client, calls, has_ids, .. } = self.setup;
         let change = K::change(calls[self.position], client, self.seen.map(|(_, version)| version));
-        let request = RequestId(client.into(), self.position as u64);
+        // Each call has its own caller, so that it takes an entry of the list.
+        let request = NumberedId { caller: u64::from(client) << 8 | self.position as u64, number: 1 }.into();
         let change = if has_ids { K::with_id(change, request, self.first) } else { change };
         let cancellation = Arc::<Cancellation>::default();
         let changes = vec![RoundChange { change, cancellation: cancellation.clone() }];

@@ -216,9 +216,9 @@ impl Kind for ItemKind {
         super::invariants::check(old, new)
     }
 
-    fn need(name: &str, change: &ItemChange, old: &ItemValue, new: &ItemValue) -> MemoryNeed {
+    fn need(_: &str, change: &ItemChange, old: &ItemValue, new: &ItemValue) -> MemoryNeed {
         match change {
-            ItemChange::AckInExports(ack, _) => Self::need(name, ack, old, new),
+            ItemChange::AckInExports(ack, _) => Self::need("", ack, old, new),
             ItemChange::Stage(_)
             | ItemChange::Redeem(..)
             | ItemChange::AckThen { result: Some(_), .. }

@@ -24,7 +24,7 @@ fn two() -> (TestCluster, Daemon, Daemon) {
 fn set_paused(cluster: &TestCluster, daemon: &Daemon, is_paused: bool) {
     cluster
         .ask(daemon, |queues, deadline| async move { queues.set_paused(&queue(), is_paused, deadline).await })
-        .unwrap();
+        .expect("q nodes answer");
 }
 
 fn exists(cluster: &TestCluster, daemon: &Daemon) -> bool {

@@ -95,7 +95,7 @@ Example:
     ///
     /// The flags say what follows. It happens exactly once if this ack succeeds, and otherwise not at
     /// all: first the changes of keys, then the puts. The exit code is 75 if some of it is still to come,
-    /// and 1 if another client has made a part impossible.
+    /// and 1 if a part had to be left out.
     #[command(after_help = "\
 Examples:
   majorityd queue ack mail ITEM_ID LEASE_ID

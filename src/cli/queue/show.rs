@@ -384,7 +384,7 @@ mod tests {
             "put:           -",
             "remaining:     29.9s",
             "attribute:     kind=x",
-            "payload:       a\\n\u{fffd}[31m",
+            r#"payload:       "a\n\u{1b}[31m""#,
         ] {
             assert!(text.lines().any(|found| found == line), "{line}: {text}");
         }
@@ -420,6 +420,6 @@ mod tests {
         assert!(on.ends_with("  0     on") && paused.ends_with("  0     paused"), "{text}");
         let dead = v1::Item { id: "i".into(), reason: "no\nway".into(), attempts: 10, ..v1::Item::default() };
         let text = items_table(&[dead], false);
-        assert!(text.ends_with("i   10        0         -    -          no\\nway"), "{text}");
+        assert!(text.ends_with(r#"i   10        0         -    -          "no\nway""#), "{text}");
     }
 }

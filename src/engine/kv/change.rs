@@ -4,7 +4,7 @@
 //! Every change first removes what has expired, in the same step: a key is only reported as absent
 //! if the nodes have agreed on that. Then a write checks, in this order, whether its request id is
 //! known or may have been forgotten, its fence, and its precondition. Where the key has forgotten something that
-//! other registers know, it answers with its [`Needs`].
+//! other registers know, it answers with its [`WriteNeeds`].
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub enum KeyChange {
     Get,
     /// Change the value.
     Write(Mutation),
-    /// The daemon's own repeat of a write, after an unknown outcome or after it has met the key's [`Needs`].
+    /// The daemon's own repeat of a write, after an unknown outcome or after it has met the key's [`WriteNeeds`].
     WriteAgain(Mutation, WriteProgress),
     /// Keep a request of another key for [`limits::REQUESTS_KEPT`]. Answers like a read.
     Archive(CompletedRequest),
@@ -82,7 +82,7 @@ pub struct WriteProgress {
 
 /// A step that the daemon must take before the key can decide on a write.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Needs {
+pub struct WriteNeeds {
     /// Store these requests in the archive. Each has its serial.
     pub archive: Vec<(u64, CompletedRequest)>,
     /// Look for the write's id in the archive. If it is not there, this is [`WriteProgress::looked_up`].
@@ -103,7 +103,7 @@ pub enum KeyAnswer {
     /// The write was not done now, but the key can't tell whether an earlier copy of it was.
     Forgotten,
     /// The write was not done yet.
-    Needs(Box<Needs>),
+    Needs(Box<WriteNeeds>),
 }
 
 /// The answer to a read.
@@ -350,7 +350,7 @@ fn needs(
     progress: WriteProgress,
     value: &mut KeyValue,
     attempt: &Attempt<'_>,
-) -> Option<Needs> {
+) -> Option<WriteNeeds> {
     let mut archive = Vec::new();
     if mutation.request.is_some_and(|id| requests::would_push_out(value, id)) {
         // A stored list may be full without serials.
@@ -367,7 +367,7 @@ fn needs(
     // Earlier answers may be out of date by the next round, so the daemon gets them anew.
     let has_archive = plain_ids::pushed_out(value) > 0 || !archive.is_empty();
     let look_up = (is_plain && has_archive).then(|| plain_ids::horizon(value));
-    Some(Needs { archive, look_up, confirm: doubt(None) })
+    Some(WriteNeeds { archive, look_up, confirm: doubt(None) })
 }
 
 /// The value without anything that has expired.

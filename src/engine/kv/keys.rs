@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::{self, BoxFuture, OptionFuture};
 
-use super::change::{KeyAnswer, KeyChange, Needs, WriteProgress, WriteRefusal};
+use super::change::{KeyAnswer, KeyChange, WriteNeeds, WriteProgress, WriteRefusal};
 use super::core::{KeyCore, KeySettings, next_step};
 use super::{Entry, Fence, KeyPage, KvError, ListedKey, Mutation, Write, Written};
 use crate::consensus::Cluster;
@@ -134,7 +134,7 @@ impl Keys {
         &self,
         key: &Key,
         mutation: &Mutation,
-        needs: Needs,
+        needs: WriteNeeds,
         progress: &mut WriteProgress,
         deadline: Moment,
     ) -> Result<Option<KeyAnswer>, KvError> {

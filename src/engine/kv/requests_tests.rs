@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::change::{KeyAnswer, KeyChange, KeyKind, Needs, WriteProgress};
+use super::change::{KeyAnswer, KeyChange, KeyKind, WriteNeeds, WriteProgress};
 use super::value::{Generation, KeyValue};
 use super::{Mutation, Precondition, Write, Written};
 use crate::consensus::register::stored::record_of;
@@ -50,7 +50,7 @@ impl TestKey {
     }
 
     /// Returns the next change; `None` if the archive has the request.
-    fn meet(&mut self, change: &KeyChange, needs: Needs) -> Option<KeyChange> {
+    fn meet(&mut self, change: &KeyChange, needs: WriteNeeds) -> Option<KeyChange> {
         let (mutation, first) = match change {
             KeyChange::Write(mutation) => (mutation, None),
             KeyChange::WriteAgain(mutation, progress) => (mutation, progress.first),

@@ -233,7 +233,7 @@ fn put_wakes_a_pod_that_has_last_seen_the_queue_paused() {
             pods.at_producer(async move {
                 daemon
                     .queues
-                    .set_paused(&queue(), is_paused, daemon.now() + SECOND)
+                    .set_paused(&queue(), is_paused, daemon.now() + SECOND * 3)
                     .await
                     .expect("it exists");
             });

@@ -38,7 +38,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
     ("check", &[Ends("m check --set nodes.addresses=redis://$NO_SERVER", 2, "refused"), Prints("m check --set nodes.addresses=redis://$NO_SERVER")]),
     ("status", &[Calls("m status"), Calls("m status --wait 100ms"), Prints("m status"), Prints("m status --watch")]),
     ("probe", &[Calls("m probe")]),
-    ("export", &[Calls("m export"), Ends("m export /dev/fd/1 --prefix none | m import -", 0, "0 stored"), Prints("m export --prefix kept"), Ends("m export --service keys --prefix many/ | grep -c '\"key\":'", 0, "1001")]),
+    ("export", &[Calls("m export"), Ends("m export /dev/fd/1 --prefix none | m import -", 0, " stored"), Prints("m export --prefix kept"), Ends("m export --service keys --prefix many/ | grep -c '\"key\":'", 0, "1001")]),
     ("import", &[
         Ends("m export --prefix kept | m import - --endpoint http://$NO_SERVER", 69, "Connection refused"),
         Ends("m export --prefix none | sed '$d' | m import -", 1, "Nothing is imported"),

@@ -330,11 +330,11 @@ reasons! {
     RecoveryRefused = "RECOVERY_REFUSED", FailedPrecondition, NotApplied, NEVER,
         "Operators: correct what the message names. Before a recovery, `majorityd cluster recover` shows what each server has.";
     /// An item of a group may have run during a purge, which has removed an earlier one.
-    GroupGap = "GROUP_GAP", Aborted, Unknown, NEVER,
+    GroupGap = "GROUP_GAP", FailedPrecondition, Unknown, NEVER,
         "Check the job that the message names: it runs without an earlier item of its group. Then \
          pause the queue, and repeat the call to remove the rest.";
     /// An export can't show that it has the jobs which were finished while it ran.
-    ExportIncomplete = "EXPORT_INCOMPLETE", Aborted, NotApplied, NEVER,
+    ExportIncomplete = "EXPORT_INCOMPLETE", FailedPrecondition, NotApplied, NEVER,
         "Repeat the export. Its records are valid, but jobs that moved from one queue to the next \
          meanwhile may be missing.";
     /// A record is damaged or was written by a newer version.

@@ -53,7 +53,7 @@ fn incomplete_export_is_kept_beside_the_old_file() {
         let first = v1::ExportResponse { record: Some(record), ..Default::default() };
         let details = ErrorDetails::with_error_info("EXPORT_INCOMPLETE", "majorityd", HashMap::new());
         let mut trailers = http::HeaderMap::new();
-        Status::with_error_details(Code::Aborted, "", details).add_header(&mut trailers).unwrap();
+        Status::with_error_details(Code::FailedPrecondition, "", details).add_header(&mut trailers).unwrap();
         let body = Body::from(harness::raw_http2::message(&first.encode_to_vec()));
         let body = body.with_trailers(async { Some(Ok(trailers)) });
         ([("content-type", "application/grpc")], Body::new(body))

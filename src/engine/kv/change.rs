@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::bookmarks::Subject;
 use super::value::{
     CompletedRequest, Expiry, FenceFloor, KeyBackup, KeyValue, PlainIds, Stored, StoredResult,
 };
@@ -327,6 +328,10 @@ fn with_write(
     if let Some(needs) = needs(mutation, progress, &mut value, attempt) {
         return (value, KeyAnswer::Needs(Box::new(needs)));
     }
+    if !value.bookmarks.is_empty() {
+        let subjects = [mutation.request.map(Subject::from), mutation.fence.as_ref().map(Subject::from)];
+        subjects.into_iter().flatten().for_each(|subject| subject.unmark(&mut value));
+    }
     mutant!(
         RefusalBeforeAdmission,
         if let Err(refused) = write(mutation, &value, attempt) {
@@ -357,17 +362,29 @@ fn needs(
         plain_ids::begin_serials(value, attempt.token());
         archive = plain_ids::unarchived(value);
     }
-    let is_plain = mutation.request.is_some_and(|id| id.numbered().is_none());
-    let may_be_archived = is_plain && plain_ids::pushed_out(value) > progress.looked_up;
+    let plain = mutation.request.filter(|id| id.numbered().is_none());
+    let may_be_archived = plain.is_some_and(|id| {
+        plain_ids::pushed_out(value) > progress.looked_up
+            && !Subject::from(id).is_unwritten_since(value, progress.looked_up)
+    });
     let fence = mutation.fence.as_ref().filter(|_| progress.denied.is_none());
     let doubt = |confirmed_at| fences::doubt(value, fence?, confirmed_at);
-    if archive.is_empty() && !may_be_archived && doubt(progress.confirmed_at).is_none() {
+    let is_in_doubt = doubt(progress.confirmed_at).is_some();
+    if archive.is_empty() && !may_be_archived && !is_in_doubt {
         return None;
     }
     // Earlier answers may be out of date by the next round, so the daemon gets them anew.
     let has_archive = plain_ids::pushed_out(value) > 0 || !archive.is_empty();
-    let look_up = (is_plain && has_archive).then(|| plain_ids::horizon(value));
-    Some(WriteNeeds { archive, look_up, confirm: doubt(None) })
+    let look_up = plain.filter(|_| has_archive).map(|_| plain_ids::horizon(value));
+    let confirm = doubt(None);
+    let is_overtaken =
+        may_be_archived && progress.looked_up > 0 || is_in_doubt && progress.confirmed_at.is_some();
+    if is_overtaken {
+        let of_id = plain.map(Subject::from).zip(look_up);
+        let of_lock = fence.map(Subject::from).zip(confirm.map(|floor| floor.writes));
+        of_id.into_iter().chain(of_lock).for_each(|(subject, since)| subject.mark(value, since));
+    }
+    Some(WriteNeeds { archive, look_up, confirm })
 }
 
 /// The value without anything that has expired.

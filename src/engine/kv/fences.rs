@@ -1,6 +1,7 @@
 //! Refuses the writes of a lock's earlier holders, although a key remembers only some locks
 //! (`docs/internals/design/keys.md#fences`). Pure.
 
+use super::bookmarks::Subject;
 use super::value::{FenceFloor, KeyBackup, KeyValue};
 use super::{Fence, rules};
 use crate::runtime::mutant;
@@ -24,7 +25,8 @@ pub fn doubt(value: &KeyValue, fence: &Fence, confirmed_at: Option<u64>) -> Opti
     let floor = value.floor.filter(|floor| fence.token <= floor.token)?;
     // A new holder may have written since, but its fence stays for as many writes as the list has entries.
     let is_recent = |at: u64| floor.pushed_out_at <= at + capacity(limits::FENCES_MAX) as u64;
-    let is_confirmed = confirmed_at.is_some_and(is_recent);
+    let is_confirmed =
+        confirmed_at.is_some_and(|at| is_recent(at) || Subject::from(fence).is_unwritten_since(value, at));
     mutant!(ConfirmationsNeverExpire, let is_confirmed = confirmed_at.is_some());
     (!is_confirmed && highest(value, fence.lock.as_str()).is_none()).then_some(floor)
 }
@@ -47,6 +49,7 @@ pub fn note(value: &mut KeyValue, lock: &str, token: Token, now: Token) {
 /// Adds the fences of a backup. Of two fences of a lock the higher one stays.
 pub fn restore(value: &mut KeyValue, backup: &KeyBackup, now: Token) {
     let own = std::mem::take(&mut value.fences);
+    value.bookmarks.clear();
     let own_floor = value.floor.map(|floor| floor.token);
     let their_floor = backup.floor.or(FenceFloor::guessed(&backup.fences).map(|floor| floor.token));
     for (fences, others, floor) in [(&backup.fences, &own, own_floor), (&own, &backup.fences, their_floor)] {

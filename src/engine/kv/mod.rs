@@ -4,8 +4,8 @@
 //! From the rules up to the calls:
 //!
 //! * [`value`] is what a register stores for one key. `rules` and [`change`] say how it changes.
-//!   `requests` and `plain_ids` apply each request at most once, and `fences` refuses late writers. They are
-//!   pure functions.
+//!   `requests` and `plain_ids` apply each request at most once, and `fences` refuses late writers. `bookmarks`
+//!   serves both. They are pure functions.
 //! * `archive` has the request ids that busy keys have pushed out. `core` has the state that all calls share.
 //! * [`keys`] is the interface for callers. `watch` has the streams of changes, and `watchers` says
 //!   which watches a change concerns.
@@ -14,6 +14,7 @@
 
 mod archive;
 mod backup;
+mod bookmarks;
 pub mod change;
 mod core;
 pub mod error;

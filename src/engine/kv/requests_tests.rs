@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::change::{KeyAnswer, KeyChange, KeyKind, WriteNeeds, WriteProgress};
 use super::value::{Generation, KeyValue};
-use super::{Mutation, Precondition, Write, Written};
+use super::{Fence, Mutation, Precondition, Write, Written};
 use crate::consensus::register::stored::record_of;
 use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
 use crate::node::operation::Stamp;
 use crate::runtime::mutant::{Mutant, switch_on};
 use crate::runtime::tiny_limits::TinyLimits;
-use crate::types::ids::{NumberedId, ProposerId, RequestId};
+use crate::types::ids::{LockName, NumberedId, ProposerId, RequestId};
 use crate::types::limits::{PINS_MAX, REQUESTS_KEPT, REQUESTS_MAX};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token};
@@ -58,8 +58,8 @@ impl TestKey {
         };
         self.archive.extend(needs.archive.iter().map(|(_, request)| request.id));
         let archived = needs.archive.last().map_or(0, |(serial, _)| *serial);
-        let progress =
-            WriteProgress { first, archived, looked_up: needs.look_up.unwrap_or(0), ..Default::default() };
+        let (looked_up, confirmed_at) = (needs.look_up.unwrap_or(0), needs.confirm.map(|floor| floor.writes));
+        let progress = WriteProgress { first, archived, looked_up, confirmed_at, denied: None };
         let is_found = needs.look_up.is_some() && self.archive.contains(&mutation.request?);
         (!is_found).then(|| KeyChange::WriteAgain(mutation.clone(), progress))
     }
@@ -215,6 +215,63 @@ fn look_into_the_archive_is_repeated_if_a_copy_may_have_passed_the_list() {
         [plain(0), original(1, 1), original(2, 2)].into_iter().for_each(|copy| _ = key.send(copy));
         key.apply(&late) == Fate::Repeated
     });
+}
+
+fn under(lock: u64, token: u64) -> Mutation {
+    let fence =
+        Fence { lock: LockName::parse(&lock.to_string()).unwrap(), token: Token::new(token).unwrap() };
+    Mutation { fence: Some(fence), ..set(Precondition::None).into() }
+}
+
+/// Writes under more ids and locks than the key remembers.
+fn overtake(key: &mut TestKey) {
+    for _ in 0..5 {
+        let number = 100 + key.token.get();
+        assert_eq!(key.send(Mutation { fence: under(number, number).fence, ..plain(number) }), Fate::Applied);
+    }
+}
+
+/// Sends a write twice, and lets others overtake each of its checks. Returns its third attempt.
+fn overtaken_twice(key: &mut TestKey, mutation: Mutation) -> KeyChange {
+    overtake(key);
+    (0..2).fold(KeyChange::Write(mutation), |change, _| {
+        let KeyAnswer::Needs(needs) = key.answer(&change) else { panic!("the key can't decide yet") };
+        let next = key.meet(&change, *needs).expect("it is new");
+        overtake(key);
+        key.value = KeyKind::decode(&record_of::<KeyKind>(key.ballot(), &key.value)).unwrap();
+        next
+    })
+}
+
+#[test]
+fn slow_write_passes_with_its_bookmark_unless_a_rival_has_written() {
+    for (slow, rival) in [(plain(0), plain(0)), (under(0, 1), under(0, 2))] {
+        holds_only_without(Mutant::BookmarksOutlastWrites, || {
+            let _limits = TinyLimits::new(2);
+            let mut key = TestKey::default();
+            let third = overtaken_twice(&mut key, slow.clone());
+            let is_held_up = |mut key: TestKey| match key.answer(&third) {
+                // It may be the one that has to make room in the list.
+                KeyAnswer::Needs(needs) => {
+                    key.value.plain.archived = needs.archive.last().map_or(0, |(serial, _)| *serial);
+                    matches!(key.answer(&third), KeyAnswer::Needs(_))
+                }
+                _ => false,
+            };
+            assert!(!is_held_up(key.clone()), "a slow write starves");
+            assert_eq!(key.send(rival.clone()), Fate::Applied);
+            overtake(&mut key);
+            is_held_up(key)
+        });
+    }
+}
+
+#[test]
+fn bookmarks_of_abandoned_writes_have_a_limit() {
+    let _limits = TinyLimits::new(2);
+    let mut key = TestKey::default();
+    (0..5).for_each(|id| _ = overtaken_twice(&mut key, plain(id)));
+    assert_eq!(key.value.bookmarks.len(), 2);
 }
 
 #[test]

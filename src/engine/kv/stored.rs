@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::value::{
-    CompletedRequest, Expiry, FenceFloor, Generation, KeyValue, PlainIds, Stored, StoredResult,
+    Bookmark, CompletedRequest, Expiry, FenceFloor, Generation, KeyValue, PlainIds, Stored, StoredResult,
 };
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
@@ -49,6 +49,9 @@ struct StoredKey {
     archived_plain: u64,
     #[prost(message, optional, tag = "16")]
     floor: Option<StoredFloor>,
+    /// The two numbers of each.
+    #[prost(uint64, repeated, tag = "17")]
+    bookmarks: Vec<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -139,6 +142,7 @@ impl KeyValue {
             requests_stamp: self.requests_stamp.map(|stamp| form.position(stamp)),
             generations: generations.map(StoredGeneration::of).collect(),
             closed_stamp: self.closed.as_ref().map_or(0, |(_, stamp)| form.position(*stamp)),
+            bookmarks: self.bookmarks.iter().flat_map(|mark| [mark.subject, mark.since]).collect(),
             last_plain: self.plain.last,
             aged_plain: self.plain.aged,
             archived_plain: self.plain.archived,
@@ -189,7 +193,9 @@ impl StoredKey {
             }
             None => FenceFloor::guessed(&fences),
         };
+        let (bookmarks, []) = self.bookmarks.as_chunks() else { return None };
         Some(KeyValue {
+            bookmarks: bookmarks.iter().map(|&[subject, since]| Bookmark { subject, since }).collect(),
             plain: PlainIds { last: self.last_plain, aged: self.aged_plain, archived: self.archived_plain },
             open,
             closed,

@@ -41,6 +41,8 @@ pub struct KeyValue {
     /// Set only while there is no value. The fences are removed when this stamp is older than
     /// [`limits::FENCES_KEPT`].
     pub fences_stamp: Option<Stamp>,
+    /// Of writes whose checks have been overtaken, the oldest first.
+    pub bookmarks: Vec<Bookmark>,
     /// The effects that are planned for this key.
     pub tickets: Vec<Ticket>,
     /// Set while there are tickets, so that garbage collection finds those that were left behind.
@@ -67,6 +69,15 @@ pub struct FenceFloor {
     pub writes: u64,
     /// That count when the latest fence was pushed out.
     pub pushed_out_at: u64,
+}
+
+/// Says that the key was not written under some request id or lock for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bookmark {
+    /// A hash of the id or the lock.
+    pub subject: u64,
+    /// A serial of [`PlainIds`] for an id, and [`FenceFloor::writes`] for a lock.
+    pub since: u64,
 }
 
 impl FenceFloor {

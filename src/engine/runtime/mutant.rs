@@ -1445,6 +1445,9 @@ mutants! {
     /// A lock's confirmation counts for ever. The fence of its next holder may have passed through the list since.
     /// See `docs/internals/design/keys.md#forgotten-fences`.
     ConfirmationsNeverExpire = "confirmations-never-expire",
+    /// A write leaves the bookmarks of its id and lock. A late copy, or a late holder, then writes.
+    /// See `docs/internals/design/keys.md#bookmarks`.
+    BookmarksOutlastWrites = "bookmarks-outlast-writes",
     /// A repeat goes on although there is no room for its pin. Its late original is applied, too.
     /// See `docs/internals/design/keys.md#numbered-ids`.
     FullPinsAdmit = "full-pins-admit",

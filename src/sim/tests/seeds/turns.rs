@@ -140,6 +140,12 @@ fn quick_daemons_wait_for_one_slow_turn_at_most() {
 }
 
 #[test]
+fn slow_daemons_can_write_with_plain_ids() {
+    let figures = without_errors(&Case { daemons: 8, slow_daemons: 6, ..Case::of(Load::PlainCounter) });
+    assert!(figures.slow_calls >= 20, "slow daemons starve");
+}
+
+#[test]
 fn slow_daemons_cost_no_holder_its_lease() {
     // The four holders are at the quick daemons.
     let case = Case { daemons: 10, slow_daemons: 6, ..Case::of(Load::Semaphore) };

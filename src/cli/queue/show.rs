@@ -384,7 +384,7 @@ mod tests {
             "put:           -",
             "remaining:     29.9s",
             "attribute:     kind=x",
-            r#"payload:       "a\n\u{1b}[31m""#,
+            r#"payload:       "a\n\x1b[31m""#,
         ] {
             assert!(text.lines().any(|found| found == line), "{line}: {text}");
         }

@@ -188,6 +188,10 @@ impl Run {
                 let agree = async move {
                     match command::state(&cluster).await {
                         Ok(RecoveryState::Needed(plan)) if plan.is_under_way => false,
+                        // All servers are back, so an answer was lost. The operator asks for a better plan.
+                        Ok(RecoveryState::Needed(plan)) if plan.outcome.loss == RecoveryLoss::NotAsked => {
+                            false
+                        }
                         Ok(RecoveryState::Needed(plan)) => {
                             command::begin(&cluster, &plan.id).await == Ok(false)
                         }

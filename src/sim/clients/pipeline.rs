@@ -1,17 +1,20 @@
 //! [`Pipeline`]: jobs that move between two queues for ever, and a slow client that exports them. Each complete export
-//! must have all jobs.
+//! must have all jobs. A job seldom evades the walks of all nodes, so the items that workers hold at its start count, too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use majorityd_engine::backup::{BackupRecord, Selection};
-use majorityd_engine::queue::{ItemContent, ItemState, Leased, NewItem, QueueError, QueueOptionsPatch};
+use majorityd_engine::queue::{
+    ItemContent, ItemState, Leased, NewItem, QueueError, QueueOptionsPatch, Reserved,
+};
 use majorityd_engine::types::ids::{ItemId, QueueName};
 use majorityd_engine::types::kind::{KIND_ITEM, KIND_QUEUE};
 use majorityd_engine::workflow::AckEffect;
+use parking_lot::Mutex;
 
 use super::locks::LockClients;
 use super::queues::{SimQueueClient, WAIT, insist};
@@ -26,6 +29,8 @@ const JOBS: usize = 4;
 /// What these clients share.
 pub struct Pipeline {
     clients: Arc<LockClients>,
+    /// The items that workers have got, and whether one has begun to finish each.
+    is_ending: Mutex<BTreeMap<ItemId, bool>>,
 }
 
 fn queue(number: u32) -> QueueName {
@@ -39,7 +44,7 @@ fn item(id: Option<ItemId>, content: ItemContent) -> NewItem {
 impl Pipeline {
     /// Creates no data yet.
     pub fn new(clients: &Arc<LockClients>) -> Arc<Self> {
-        Arc::new(Self { clients: clients.clone() })
+        Arc::new(Self { clients: clients.clone(), is_ending: Mutex::default() })
     }
 
     /// Puts the jobs, and starts the clients.
@@ -95,8 +100,13 @@ impl Pipeline {
         while client.world.now() < until && !self.clients.faults_over.load(Ordering::Relaxed) {
             if client.client == CLIENTS {
                 self.export(&mut client).await;
-            } else {
-                move_job(&mut client).await;
+            } else if let Some((job, _)) = client.reserve_one(queue(client.client)).await {
+                self.is_ending.lock().entry(job.id.clone()).or_default();
+                if client.random.chance(30) {
+                    client.rest(Duration::from_secs(5)).await;
+                }
+                self.is_ending.lock().insert(job.id.clone(), true);
+                move_job(&mut client, job).await;
             }
             client.rest(Duration::from_millis(500)).await;
         }
@@ -108,6 +118,8 @@ impl Pipeline {
         let selection = Selection { queues: Some(PREFIX.to_owned()), ..Selection::default() };
         let mut records = daemon.backups().export(selection);
         let mut jobs = BTreeSet::new();
+        let mut missing: BTreeSet<_> = self.is_ending.lock().keys().cloned().collect();
+        let mut has_begun = false;
         loop {
             // The daemon reads on only when its client does.
             let Some((record, rest)) = daemon.call(async move { (records.next().await, records) }).await
@@ -117,7 +129,13 @@ impl Pipeline {
             records = rest;
             match record {
                 Some(Ok(BackupRecord::Item(_, item))) if item.view.state != ItemState::Done => {
-                    _ = jobs.insert(item.view.content.payload)
+                    missing.remove(&item.view.id);
+                    jobs.insert(item.view.content.payload);
+                }
+                // From now on, all daemons know of the export.
+                Some(Ok(BackupRecord::Queue(..))) if !has_begun => {
+                    has_begun = true;
+                    missing.retain(|id| !self.is_ending.lock()[id]);
                 }
                 Some(Ok(_)) => {}
                 Some(Err(error)) => return client.log(format_args!("can't export: {error}")),
@@ -128,14 +146,15 @@ impl Pipeline {
         client.log(format_args!("has exported the jobs {jobs:?}"));
         if jobs.len() != JOBS {
             client.judge.violated(format!("a complete export has only the jobs {jobs:?} of {JOBS}"));
+        } else if has_begun && !missing.is_empty() {
+            client.judge.violated(format!("a complete export lacks the items {missing:?}"));
         }
     }
 }
 
 /// Puts the job into the other queue: as an effect of its ack, or before its ack.
-async fn move_job(client: &mut SimQueueClient) {
+async fn move_job(client: &mut SimQueueClient, job: Reserved) {
     let from = client.client;
-    let Some((job, _)) = client.reserve_one(queue(from)).await else { return };
     let Some(daemon) = client.daemon().await else { return };
     let lease = Leased { id: job.id.clone(), lease_id: job.lease_id };
     let next = item(None, job.content);

@@ -1,4 +1,4 @@
-//! [`Pipeline`]: jobs that move between two queues for ever, and a slow client that exports them. Each complete export
+//! [`Pipeline`]: jobs that move between two queues for ever, and slow clients that export them. Each complete export
 //! must have all jobs. A job seldom evades the walks of all nodes, so the items that workers hold at its start count, too.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +25,8 @@ use crate::world::host::Host;
 const CLIENTS: u32 = 800;
 const PREFIX: &str = "hop";
 const JOBS: usize = 4;
+const EXPORTERS: u32 = 3;
+const WORKERS: u32 = 4;
 
 /// What these clients share.
 pub struct Pipeline {
@@ -66,7 +68,7 @@ impl Pipeline {
             })
             .await;
         }
-        for number in CLIENTS..CLIENTS + 5 {
+        for number in CLIENTS..CLIENTS + EXPORTERS + WORKERS {
             let client = SimQueueClient::new(world, number, judge, daemons, &options.queues);
             judge.progress(|progress| progress.begin(number));
             world.spawn(ENVIRONMENT, self.clone().live(client).boxed());
@@ -98,7 +100,7 @@ impl Pipeline {
     async fn live(self: Arc<Self>, mut client: SimQueueClient) {
         let until = client.world.now() + self.clients.options.faults_for;
         while client.world.now() < until && !self.clients.faults_over.load(Ordering::Relaxed) {
-            if client.client == CLIENTS {
+            if client.client < CLIENTS + EXPORTERS {
                 self.export(&mut client).await;
             } else if let Some((job, _)) = client.reserve_one(queue(client.client)).await {
                 self.is_ending.lock().entry(job.id.clone()).or_default();
@@ -136,6 +138,7 @@ impl Pipeline {
                 Some(Ok(BackupRecord::Queue(..))) if !has_begun => {
                     has_begun = true;
                     missing.retain(|id| !self.is_ending.lock()[id]);
+                    client.rest(Duration::from_secs(3)).await;
                 }
                 Some(Ok(_)) => {}
                 Some(Err(error)) => return client.log(format_args!("can't export: {error}")),

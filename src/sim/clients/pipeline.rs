@@ -1,5 +1,5 @@
 //! [`Pipeline`]: jobs that move between two queues for ever, and slow clients that export them. Each complete export
-//! must have all jobs. A job seldom evades the walks of all nodes, so the items that workers hold at its start count, too.
+//! must have all jobs. A job seldom evades the walks of all nodes, so the items that exist at its start count, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,14 +24,14 @@ use crate::world::host::Host;
 /// First number for these clients.
 const CLIENTS: u32 = 800;
 const PREFIX: &str = "hop";
-const JOBS: usize = 4;
+const JOBS: usize = 12;
 const EXPORTERS: u32 = 3;
 const WORKERS: u32 = 4;
 
 /// What these clients share.
 pub struct Pipeline {
     clients: Arc<LockClients>,
-    /// The items that workers have got, and whether one has begun to finish each.
+    /// The items that are known to exist, and whether a worker has begun to finish each.
     is_ending: Mutex<BTreeMap<ItemId, bool>>,
 }
 
@@ -63,6 +63,7 @@ impl Pipeline {
         for job in (0..JOBS).map(|job| job.to_string()) {
             let job =
                 item(ItemId::parse(&job).ok(), ItemContent { payload: job.into(), ..Default::default() });
+            self.is_ending.lock().extend(job.id.clone().map(|id| (id, false)));
             insist(&self.clients, |daemon, deadline| async move {
                 daemon.queues.put(&queue(0), vec![job], deadline).await?.remove(0)
             })

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import contextlib
 import uuid
 from typing import Any
 
@@ -54,7 +55,8 @@ def end_together(daemon: Daemon, name: str, count: int, failures: int = 0) -> No
 
         await work.run(drain=True)
 
-    asyncio.run(main())
+    with pytest.raises(majorityd.NotDrained) if failures else contextlib.nullcontext():
+        asyncio.run(main())
     assert (queue.counts().done, queue.counts().dead) == (count - failures, failures)
 
 

@@ -242,6 +242,24 @@ fn export_has_a_job_that_is_finished_meanwhile() {
     });
 }
 
+/// A known fault: the new item replaces the one that was kept, and the export does not notice that.
+#[test]
+#[should_panic(expected = "the backup lacks a job that existed at its start")]
+fn export_has_a_job_whose_id_is_put_again() {
+    let cluster = cluster();
+    let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+    remember(&cluster, &a, 0);
+    put(&cluster, &a, "job");
+    let (_, rest) = begin_export(&cluster, &b, 2);
+    done(&cluster, &a);
+    let again = vec![new_item(Some("job"), "other")];
+    cluster
+        .ask(&a, |queues, deadline| async move { queues.put(&queue(), again, deadline).await })
+        .expect("q nodes answer");
+    let Ok(records) = finish(&cluster, rest.try_collect::<Vec<_>>()) else { return };
+    assert!(work(&records).contains(&"work".into()), "the backup lacks a job that existed at its start");
+}
+
 #[test]
 fn export_keeps_no_item_that_is_put_long_after_its_start() {
     let cluster = cluster();

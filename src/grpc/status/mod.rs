@@ -265,7 +265,7 @@ impl ServiceError for QueueError {
             QueueError::Unfinished { queue, items } => {
                 with(Reason::OutcomeUnknown, &[("queue", queue.as_str()), ("items", &items.to_string())])
             }
-            // A repeat would find the settings stored, and would not wait.
+            // A repeat with the same deadline would fail again.
             QueueError::Spreading { queue } => build(
                 Reason::OutcomeUnknown,
                 Retry::Unsafe,

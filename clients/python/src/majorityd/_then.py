@@ -41,7 +41,7 @@ class Then:
         expires_after: float | None = None,
         group: str | None = None,
     ) -> None:
-        """Puts an item into any queue, like `Queue.put`. But any known id is a duplicate, even of a removed item."""
+        """Puts an item into any queue, like `Queue.put`. Under the id of a removed item, the put is left out."""
         item = NewItem(data, id, delay, priority, attributes or {}, expires_after, group)  # type: ignore[arg-type]
         self._add(Effect(put=Effect.Put(queue=text("queue", queue), item=to_template(item))), "put", queue, data)
 

@@ -24,7 +24,7 @@ Exit codes:
   the exit code of COMMAND, or 128+n if signal n ended it
   64  invalid command line or argument
   69  no daemon answers, or no quorum of nodes
-  76  the lock was lost while COMMAND was stopping
+  76  the lock was lost while COMMAND was stopping, or COMMAND can't be killed
   126 COMMAND can't be run
   127 COMMAND was not found")]
 pub struct ElectArgs {
@@ -60,10 +60,12 @@ impl ElectArgs {
                 Err(NotHeld::Code(code)) => return Err(code),
             };
             say(format!("this host is the leader of {:?}", self.name));
-            let ended = run_command(&lock, &self.command, &mut guard.signals).await;
+            let ended = run_command(&lock, &self.command, self.hold.detach, &mut guard.signals).await;
             lock.finish().await;
             match ended? {
                 End::Exited(status) => return Ok(status_code(status)),
+                // Another election would start a second copy on this host.
+                End::Abandoned => return Ok(EXIT_LOST),
                 End::LeaseLost if guard.signals.has_stopped() => return Ok(EXIT_LOST),
                 End::LeaseLost => say("this host is no longer the leader, and waits to be elected again"),
             }

@@ -93,10 +93,10 @@ pub enum Command {
     /// can reject writes from an earlier holder.
     ///
     /// Signals are forwarded to the process group, and COMMAND can use the terminal. If the lock is
-    /// lost or can't be extended, the group gets SIGTERM, and SIGKILL before the lease expires. If
-    /// `majorityd lock` itself is killed, the group is killed, too. On Linux, descendants in other
-    /// groups end with it, such as a job under `timeout`. Those that have called setsid are not
-    /// stopped. Processes that COMMAND leaves running are waited for only after SIGTERM or Ctrl-C.
+    /// lost or can't be extended, COMMAND gets SIGTERM, and SIGKILL before the lease expires. If
+    /// `majorityd lock` itself is killed, COMMAND is killed, too. On Linux, all its descendants end
+    /// with it, in any group or session. Processes that COMMAND leaves running are waited for only
+    /// after SIGTERM or Ctrl-C.
     Lock(Box<lock::LockArgs>),
     /// Run a command on one of many hosts in each period
     ///
@@ -169,9 +169,8 @@ pub enum Command {
 /// Runs the binary with the arguments of this process.
 pub fn main() -> ExitCode {
     hangup::hold_back(std::env::args_os().nth(1).as_deref());
-    let mut arguments = std::env::args_os();
-    ExitCode::from(match arguments.next() {
-        Some(name) if name == watchdog::WATCHDOG => watchdog::run(arguments.next().as_deref()),
+    ExitCode::from(match std::env::args_os().next() {
+        Some(name) if name == watchdog::WATCHDOG => watchdog::run().map_or(EXIT_FAILURE, |()| EXIT_OK),
         _ => exit_code_after_output(run(std::env::args_os())),
     })
 }

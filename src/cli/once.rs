@@ -190,7 +190,7 @@ impl OnceArgs {
     }
 
     async fn run_under(&self, lock: &Lock, guard: &mut Guard, daemons: &mut Daemons, run: LastRun) -> u8 {
-        match run_command(lock, &self.command, &mut guard.signals).await {
+        match run_command(lock, &self.command, self.hold.detach, &mut guard.signals).await {
             Ok(End::Exited(status)) if status.success() => {
                 let fence = v1::Fence { lock: self.name(), token: lock.fencing_token() };
                 let message = v1::SetRequest { fence: Some(fence), ..self.write(&run) };
@@ -207,7 +207,7 @@ impl OnceArgs {
                 say("the command failed; the next host tries it, or the next call in this period");
                 status_code(status)
             }
-            Ok(End::LeaseLost) => EXIT_LOST,
+            Ok(End::LeaseLost | End::Abandoned) => EXIT_LOST,
             Err(code) => code,
         }
     }

@@ -2,14 +2,11 @@
 //! exit codes, and the care for child processes.
 
 pub mod connect;
-pub mod descendants;
 pub mod exit_code;
 pub mod failure;
-pub mod mark;
 pub mod message;
 pub mod os;
 pub mod output;
-pub mod process_table;
 pub mod reaper;
 pub mod signals;
 pub mod stderr;

@@ -1,4 +1,4 @@
-//! What differs between Linux and macOS, apart from the clocks in `src/runtime/os.rs`, and `process_table`.
+//! What differs between Linux and macOS, apart from the clocks in `src/runtime/os.rs`.
 //!
 //! What is read from `/proc` has a second way, which is taken wherever that is missing. So Linux can test it.
 
@@ -7,14 +7,20 @@ use std::process::{Command, Stdio};
 
 use procfs_core::FromRead as _;
 use procfs_core::process::{Stat, Status};
-use rustix::io::Errno;
-use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+use rustix::process::Pid;
 
+pub(crate) use specific::{BlockedSignals, adopt_orphans, with_huge_pages};
 pub use specific::{MORE_SIGNALS, any_ended_child, disable_huge_pages};
 
 #[cfg(target_os = "linux")]
 mod specific {
+    use std::io;
+    use std::time::Duration;
+
+    use nix::sys::signal::SigSet;
+    use nix::sys::signalfd::{SfdFlags, SignalFd};
     use nix::sys::wait::{Id, WaitPidFlag, waitid};
+    use rustix::event::{PollFd, PollFlags, poll};
     use rustix::process::{Pid, Signal};
 
     /// The signals that end a process, and that not all systems have.
@@ -30,10 +36,52 @@ mod specific {
     pub fn disable_huge_pages() {
         let _ = rustix::thread::disable_transparent_huge_pages(true);
     }
+
+    /// A process that `start` starts may use huge pages.
+    pub fn with_huge_pages<T>(start: impl FnOnce() -> T) -> T {
+        let _ = rustix::thread::disable_transparent_huge_pages(false);
+        let started = start();
+        disable_huge_pages();
+        started
+    }
+
+    pub fn adopt_orphans() -> io::Result<()> {
+        Ok(nix::sys::prctl::set_child_subreaper(true)?)
+    }
+
+    /// The signals to a process that blocks all of them.
+    pub struct BlockedSignals(SignalFd);
+
+    impl BlockedSignals {
+        pub fn open() -> io::Result<Self> {
+            Ok(Self(SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?))
+        }
+
+        /// Calls `on_sent` with each signal that a process has sent, and with that process.
+        pub fn take_all(&self, on_sent: impl Fn(nix::sys::signal::Signal, nix::unistd::Pid)) {
+            while let Ok(Some(info)) = self.0.read_signal() {
+                if let Ok(signal) = info.ssi_signo.cast_signed().try_into()
+                    && info.ssi_code == nix::libc::SI_USER
+                {
+                    on_sent(signal, nix::unistd::Pid::from_raw(info.ssi_pid.cast_signed()));
+                }
+            }
+        }
+
+        /// Waits for a signal, such as SIGCHLD, or for an event of the socket.
+        pub fn wait(&self, socket: Option<PollFd<'_>>, limit: Option<Duration>) {
+            let mut files = Vec::from_iter(socket.into_iter().chain([PollFd::new(&self.0, PollFlags::IN)]));
+            let _ = poll(&mut files, limit.and_then(|limit| limit.try_into().ok()).as_ref());
+        }
+    }
 }
 
 #[cfg(not(target_os = "linux"))]
 mod specific {
+    use std::io;
+    use std::time::Duration;
+
+    use rustix::event::{PollFd, poll};
     use rustix::process::{Pid, Signal};
 
     /// The signals that end a process, and that not all systems have.
@@ -46,18 +94,30 @@ mod specific {
 
     /// A process gets none unless it asks.
     pub fn disable_huge_pages() {}
-}
 
-/// Whether a child has ended. Does not reap it, so that its process id is not reused.
-pub fn has_ended(child: Pid) -> bool {
-    reports_end(child, WaitIdOptions::EXITED)
-}
+    pub fn with_huge_pages<T>(start: impl FnOnce() -> T) -> T {
+        start()
+    }
 
-fn reports_end(child: Pid, events: WaitIdOptions) -> bool {
-    match waitid(WaitId::Pid(child), events | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG) {
-        // macOS also reports a stopped child, unasked. After Ctrl-Z, it would run on without its watchdog.
-        Ok(report) => report.is_some_and(|it| it.exited() || it.killed() || it.dumped()),
-        Err(error) => error != Errno::INTR,
+    /// Orphans always go to launchd.
+    pub fn adopt_orphans() -> io::Result<()> {
+        Ok(())
+    }
+
+    /// There is no signalfd(2), so the caller looks for ended children every 10 ms.
+    pub struct BlockedSignals;
+
+    impl BlockedSignals {
+        pub fn open() -> io::Result<Self> {
+            Ok(Self)
+        }
+
+        pub fn take_all(&self, _on_sent: impl Fn(nix::sys::signal::Signal, nix::unistd::Pid)) {}
+
+        pub fn wait(&self, mut socket: Option<PollFd<'_>>, limit: Option<Duration>) {
+            let limit = limit.and_then(|limit| limit.min(Duration::from_millis(10)).try_into().ok());
+            let _ = poll(socket.as_mut_slice(), limit.as_ref());
+        }
     }
 }
 
@@ -97,25 +157,6 @@ fn parent_by_ps(id: &str) -> String {
     output("/bin/ps", &["-o", "ppid=", "-p", id])
 }
 
-/// The processes that have `NAME=VALUE` in their environment, as far as this one may see that.
-pub fn processes_with(variable: &str) -> Vec<i32> {
-    if !Path::new("/proc/self").exists() {
-        return processes_by_ps(variable);
-    }
-    let marked = std::fs::read_dir("/proc").into_iter().flatten().flatten().filter(|process| {
-        let environment = std::fs::read(process.path().join("environ")).unwrap_or_default();
-        environment.split(|&byte| byte == 0).any(|entry| entry == variable.as_bytes())
-    });
-    marked.filter_map(|process| process.file_name().to_str()?.parse().ok()).collect()
-}
-
-fn processes_by_ps(variable: &str) -> Vec<i32> {
-    // Without a dash, `e` adds the environment on both systems.
-    let table = output("/bin/ps", &["axeww", "-o", "pid=", "-o", "command="]);
-    let marked = table.lines().filter(|line| line.split(' ').any(|word| word == variable));
-    marked.filter_map(|line| line.split_whitespace().next()?.parse().ok()).collect()
-}
-
 /// Empty if the program can't be run.
 fn output(program: &str, arguments: &[&str]) -> String {
     let run = Command::new(program).args(arguments).env_clear().stdin(Stdio::null()).output();
@@ -124,32 +165,11 @@ fn output(program: &str, arguments: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rustix::process::{Signal, kill_process};
-
     use super::*;
 
     #[test]
-    fn stopped_child_has_not_ended() {
-        let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
-        // Asked in this way, Linux answers as macOS does.
-        let id = Pid::from_child(&child);
-        let both = WaitIdOptions::EXITED | WaitIdOptions::STOPPED;
-        let ends = [(Signal::STOP, both), (Signal::KILL, WaitIdOptions::EXITED)].map(|(signal, events)| {
-            kill_process(id, signal).unwrap();
-            while signal == Signal::KILL && !has_ended(id) {}
-            waitid(WaitId::Pid(id), events | WaitIdOptions::NOWAIT).unwrap();
-            reports_end(id, both)
-        });
-        child.wait().unwrap();
-        assert_eq!(ends, [false, true]);
-    }
-
-    #[test]
-    fn ps_finds_parent_and_environment() {
+    fn ps_finds_the_parent() {
         let id = std::process::id().to_string();
         assert_eq!(parent_by_ps(&id), std::os::unix::process::parent_id().to_string());
-        let variable = format!("HOME={}", std::env::var("HOME").unwrap());
-        assert!(processes_by_ps(variable.split(' ').next().unwrap()).contains(&id.parse().unwrap()));
-        assert!(processes_by_ps("HOME=of-no-process").is_empty());
     }
 }

@@ -121,7 +121,7 @@ pub fn signal_code(signal: Signal) -> u8 {
 }
 
 /// Sends a signal to a process group. This fails if no process is left, or if all have changed
-/// their user. Nothing can be done about either.
+/// their user.
 pub fn send_signal(group: Pid, signal: Signal) {
     let _ = rustix::process::kill_process_group(group, signal);
 }

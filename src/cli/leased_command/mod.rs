@@ -12,19 +12,20 @@
 //! ```text
 //! start      starts programs
 //! deadline   when a command has to end
+//! pool       keeps a worker's idle watchdogs
 //! processes  signals a command and its descendants
 //! shared     one of several leases of a command
 //! terminal   lends the terminal to a command
 //! ```
-//! The [watchdog](majorityd_command::watchdog) kills commands if this process can't.
+//! A [watchdog](majorityd_command::watchdog) is the parent of each command, and kills it if this process can't.
 
 mod deadline;
+pub mod pool;
 mod processes;
 pub mod shared;
 pub mod start;
 mod terminal;
 
-use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -35,10 +36,8 @@ use std::time::Duration;
 use majorityd_command::exit_code::EXIT_FAILURE;
 use majorityd_command::message::{flush, say};
 use majorityd_command::signals::{Requests, Signals, is_request_to_end, is_stop, signal_code};
-use majorityd_command::watchdog::WatchedCommand;
-use majorityd_command::{os, reaper};
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
-use tokio::process::{Child, ChildStderr, ChildStdin, Command};
+use majorityd_command::watchdog::{Launch, Order, Remains, Watchdog};
+use rustix::process::{Pid, Signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -50,11 +49,10 @@ use terminal::LentTerminal;
 
 /// How long processes get between a worker's SIGTERM and its SIGKILL.
 pub const KILL_AFTER: Duration = Duration::from_secs(5);
-/// No signal tells of the end of a grandchild.
-const GROUP_POLL: Duration = Duration::from_millis(50);
-/// How long to wait for killed processes, and how often to look. One that hangs in the kernel does no more work.
+/// How often to look for a stop after the end of a command.
+const STOP_POLL: Duration = Duration::from_millis(50);
+/// How long to wait for killed processes when the lease has ended. One that hangs in the kernel does no more work.
 const KILL_WAIT: Duration = Duration::from_secs(1);
-const KILL_POLL: Duration = Duration::from_millis(5);
 /// systemd signals all processes of a service, so a command may end before this process has got its own signal. It waits
 /// for that signal: after a failure, if the command leaves processes behind, and if SIGTERM has ended it.
 const LAG_AFTER_FAILURE: Duration = Duration::from_millis(10);
@@ -64,13 +62,13 @@ pub(in crate::cli) const LAG_AFTER_SIGTERM: Duration = Duration::from_millis(500
 /// A running command in its own process group. Dropping it kills the command: nothing would watch
 /// the lease any more.
 pub struct LeasedCommand {
-    child: Child,
+    watchdog: Rc<Watchdog>,
     group: Pid,
     processes: Rc<Processes>,
     clock: Arc<dyn Clock>,
     lease: watch::Receiver<LeaseState>,
-    /// SIGCHLD: some child of this process has ended or was stopped.
-    child_changed: tokio::signal::unix::Signal,
+    /// When the watchdog kills the command.
+    kill_at: Moment,
     /// SIGCONT: a shell has continued this process.
     continued: tokio::signal::unix::Signal,
     terminal: Option<LentTerminal>,
@@ -84,11 +82,11 @@ pub struct LeasedCommand {
     /// The key that has ended the command, such as Ctrl-C. The other programs of this job get it at the end.
     key_for_job: Option<Signal>,
     stage: Stage,
-    /// The signal with which this process has ended descendants after the command's own end.
-    cut_short_by: Option<Signal>,
+    /// When this process learned that the watchdog kills all descendants.
+    killed_at: Option<Moment>,
+    has_named_denied: bool,
     /// Exit code 0 says that work is done.
     reports_work: bool,
-    is_over: bool,
 }
 
 /// What the lease is kept for.
@@ -104,7 +102,7 @@ enum Stage {
     Children {
         kill_at: Moment,
     },
-    /// Nothing any more: that rest was killed.
+    /// The same, after SIGKILL. This process may not be allowed to signal all of them.
     Killed,
 }
 
@@ -126,38 +124,54 @@ pub enum End {
     Exited(ExitStatus),
     /// The lease was lost or about to expire, so the command was ended.
     LeaseLost,
+    /// The lease has ended, and a process that this one may not kill still runs. Stderr names it.
+    Abandoned,
+}
+
+/// The flag for what ends with a command.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct DetachFlag {
+    /// Don't end descendants of COMMAND that have called setsid; they go on without a lease. That includes jobs under `su -c`
+    #[arg(long)]
+    pub leave_detached: bool,
+}
+
+impl DetachFlag {
+    /// Starts a watchdog that follows this flag.
+    ///
+    /// # Errors
+    /// The operating system refuses it.
+    pub fn start_watchdog(self) -> io::Result<Watchdog> {
+        let watchdog = Watchdog::start(None)?;
+        if self.leave_detached {
+            watchdog.order(&Order::SpareNewSessions);
+        }
+        Ok(watchdog)
+    }
 }
 
 impl LeasedCommand {
-    /// Starts a program with its arguments.
+    /// Starts a program under a watchdog that has no command.
     ///
     /// # Errors
     /// It can't be run. [`start::explain`] says why.
-    pub fn start(
-        words: &[OsString],
-        configure: impl Fn(&mut Command),
+    pub async fn start(
+        watchdog: Watchdog,
+        launch: Launch,
         clock: Arc<dyn Clock>,
         lease: watch::Receiver<LeaseState>,
     ) -> io::Result<Self> {
-        // Catch these signals before the command can cause them.
-        let child_changed = signal(SignalKind::child())?;
         let continued = signal(SignalKind::from_raw(Signal::CONT.as_raw()))?;
         let kill_at = deadline::watchdog_at(&lease.borrow());
-        let watched = WatchedCommand::announce(kill_at);
-        let child = start::spawn(words, watched.mark(), |command| {
-            configure(command);
-            command.envs([watched.variable()]);
-        })?;
-        let number = child.id().and_then(|id| i32::try_from(id).ok());
-        let group = number.and_then(Pid::from_raw).expect("a child that was not waited for has a process id");
-        watched.set(group.as_raw_pid(), kill_at);
+        let group = start::spawn(&watchdog, launch, kill_at).await?;
+        let watchdog = Rc::new(watchdog);
         Ok(Self {
-            child,
+            processes: Rc::new(Processes::new(&watchdog, kill_at)),
+            watchdog,
             group,
-            processes: Rc::new(Processes::new(group, watched, clock.clone())),
             clock,
             lease,
-            child_changed,
+            kill_at,
             continued,
             terminal: None,
             pause: Pause::None,
@@ -167,9 +181,9 @@ impl LeasedCommand {
             last_passed_on: None,
             key_for_job: None,
             stage: Stage::Command,
-            cut_short_by: None,
+            killed_at: None,
+            has_named_denied: false,
             reports_work: true,
-            is_over: false,
         })
     }
 
@@ -181,16 +195,6 @@ impl LeasedCommand {
     /// For a server: its exit status stays as it is, whatever happens to its descendants afterwards.
     pub fn keep_exit_status(&mut self) {
         self.reports_work = false;
-    }
-
-    /// The command's standard input, if it is a pipe.
-    pub fn take_stdin(&mut self) -> Option<ChildStdin> {
-        self.child.stdin.take()
-    }
-
-    /// The same for its standard error.
-    pub fn take_stderr(&mut self) -> Option<ChildStderr> {
-        self.child.stderr.take()
     }
 
     /// Lends the terminal to the command, unless other programs may need it. A command without the
@@ -206,39 +210,38 @@ impl LeasedCommand {
     ///
     /// At a stop signal, a start script may end at once while its service shuts down. So this then waits for all
     /// descendants, which would otherwise run beside the next holder.
-    ///
-    /// # Errors
-    /// The exit status can't be read.
-    pub async fn wait(self, signals: Option<&mut Signals>, subject: &str) -> io::Result<End> {
-        self.wait_for_group(signals, subject, |_| false).await
+    pub async fn wait(self, signals: Option<&mut Signals>, subject: &str) -> End {
+        self.wait_for_group(signals, subject, |_| false).await.0
     }
 
     /// The same for a group that others may signal. `is_signalled` says whether they have, given whether the command
-    /// has failed. Its descendants then keep the lease for up to [`KILL_AFTER`].
-    ///
-    /// # Errors
-    /// The exit status can't be read.
+    /// has failed. Its descendants then have [`KILL_AFTER`] to end. Also returns the watchdog, if it can take another
+    /// command.
     pub async fn wait_for_group(
         mut self,
         mut signals: Option<&mut Signals>,
         subject: &str,
         is_signalled: impl Fn(bool) -> bool,
-    ) -> io::Result<End> {
+    ) -> (End, Option<Watchdog>) {
         let mut deadline = Deadline::default();
-        while let Some(look_again_at) = self.advance(&is_signalled, subject) {
-            if deadline.has_ended_command() && matches!(self.stage, Stage::Ended { .. }) {
-                break;
-            }
+        let is_lost = loop {
             let now = self.clock.now();
             let state = *self.lease.borrow_and_update();
-            self.processes.watched.set(self.group.as_raw_pid(), deadline::watchdog_at(&state));
+            let kill_at = deadline::watchdog_at(&state);
+            // If this process was suspended, the watchdog may have killed the command.
+            let is_lost = now >= kill_at || deadline.has_ended_command() || state.loss.is_some();
+            let Some(look_again_at) = self.advance(&is_signalled, is_lost, subject) else { break is_lost };
+            if self.gives_up(&state, now) {
+                break true;
+            }
+            self.processes.move_deadline(Some(std::mem::replace(&mut self.kill_at, kill_at)), Some(kill_at));
             match deadline.signal_due(&state, now) {
                 Some(signal) => self.enforce(signal, subject),
                 None => self.follow_terminal(&state, subject),
             }
             let check = self.clock.sleep_until(deadline.next_check(&state, now).min(look_again_at));
             tokio::select! {
-                _ = self.child_changed.recv() => {}
+                () = self.watchdog.changed() => {}
                 _ = self.continued.recv() => if self.pause == Pause::Suspended {
                     self.pause = Pause::Resuming;
                 },
@@ -246,74 +249,90 @@ impl LeasedCommand {
                 () = changed(&mut self.lease) => {}
                 () = check => {}
             }
+        };
+        self.finish(is_lost, subject)
+    }
+
+    fn finish(mut self, is_lost: bool, subject: &str) -> (End, Option<Watchdog>) {
+        let status = self.watchdog.status().clone();
+        let cut_short_by = status.cut_short_by.filter(|_| self.reports_work);
+        let end = match status.exit.filter(|_| !is_lost).map(ExitStatus::from_raw) {
+            // A script has reported success, but its work was cut short.
+            Some(exit) if exit.success() => End::Exited(cut_short_by.map_or(exit, ExitStatus::from_raw)),
+            Some(exit) => End::Exited(exit),
+            None if status.remains == Remains::Work && !status.denied.is_empty() => {
+                say(format!(
+                    "{subject} is lost, but the command still runs: no permission to kill {}",
+                    status.denied
+                ));
+                End::Abandoned
+            }
+            None => End::LeaseLost,
+        };
+        if let Some(terminal) = self.terminal.take() {
+            terminal.take_back(true);
         }
-        // If this process was suspended, the watchdog may have killed the command.
-        let was_killed = self.clock.now() >= deadline::watchdog_at(&self.lease.borrow());
-        let lease_lost = was_killed || deadline.has_ended_command() || self.lease.borrow().loss.is_some();
-        if lease_lost || matches!(self.stage, Stage::Children { .. } | Stage::Killed) {
-            self.kill_all().await;
-        }
-        self.is_over = true;
-        self.processes.watched.end();
-        let status = self.child.wait().await;
-        reaper::hold_off(|owned| owned.remove(&self.group.as_raw_pid()));
         if let Some(key) = self.key_for_job {
             let _ = rustix::process::kill_current_process_group(key);
         }
-        let status = match (status?, self.cut_short_by.filter(|_| self.reports_work)) {
-            // A script has reported success, but its work was cut short.
-            (status, Some(signal)) if status.success() => ExitStatus::from_raw(signal.as_raw()),
-            (status, _) => status,
-        };
-        Ok(if lease_lost { End::LeaseLost } else { End::Exited(status) })
+        let mut watchdog = Rc::into_inner(self.watchdog);
+        if let Some(watchdog) = watchdog.take_if(|_| status.remains != Remains::Nothing) {
+            watchdog.release();
+        }
+        (end, watchdog)
     }
 
-    async fn kill_all(&self) {
-        let give_up = self.clock.now() + KILL_WAIT;
-        while !self.processes.have_ended() && self.clock.now() < give_up {
-            self.processes.signal(Signal::KILL);
-            self.clock.sleep_until(self.clock.now() + KILL_POLL).await;
+    /// Whether it is of no use to wait for processes that have outlived SIGKILL. Until then, they keep the lease.
+    fn gives_up(&mut self, lease: &LeaseState, now: Moment) -> bool {
+        let status = self.watchdog.status();
+        if !status.denied.is_empty() && !std::mem::replace(&mut self.has_named_denied, true) {
+            say(format!("no permission to signal {}; waiting for the end of the command", status.denied));
         }
+        status.is_killing && now >= *self.killed_at.get_or_insert(now) + KILL_WAIT && !lease.is_valid(now)
     }
 
     /// Moves on to the stage that applies now. Returns when to look again, or `None` if nothing is left to wait for.
-    fn advance(&mut self, is_signalled: impl Fn(bool) -> bool, subject: &str) -> Option<Moment> {
+    fn advance(
+        &mut self,
+        is_signalled: impl Fn(bool) -> bool,
+        is_lost: bool,
+        subject: &str,
+    ) -> Option<Moment> {
         let now = self.clock.now();
+        let status = self.watchdog.status().clone();
+        let has_work = status.remains == Remains::Work;
         loop {
             self.stage = match self.stage {
-                Stage::Command if os::has_ended(self.group) => self.on_end(now),
-                Stage::Command => return Some(Moment::FAR),
+                Stage::Command => match status.exit {
+                    Some(exit) => self.on_end(ExitStatus::from_raw(exit), now),
+                    None => return Some(Moment::FAR),
+                },
                 Stage::Ended { has_failed, .. } if self.was_stopped || is_signalled(has_failed) => {
-                    if self.was_stopped && (self.processes.group_runs() || self.processes.others_run()) {
+                    if self.was_stopped && has_work {
                         let group = self.group.as_raw_pid();
                         say(format!(
                             "the command has ended; keeping {subject} until the rest of its process group {group} \
                              and its other descendants have ended, too. A second Ctrl-C or SIGTERM kills them"
                         ));
                     }
+                    self.processes.order(&Order::WindDown);
                     Stage::Children { kill_at: if self.was_stopped { Moment::FAR } else { now + KILL_AFTER } }
                 }
-                Stage::Ended { until, .. } => return (now < until).then(|| until.min(now + GROUP_POLL)),
-                Stage::Children { kill_at } if now < kill_at && !self.processes.have_ended() => {
-                    if self.processes.terminate_orphans() {
-                        self.cut_short_by = Some(Signal::TERM);
-                    }
-                    return Some(now + GROUP_POLL);
-                }
-                Stage::Children { kill_at } if now >= kill_at && self.processes.others_run() => {
-                    self.cut_short_by = Some(Signal::KILL);
-                    Stage::Killed
-                }
-                Stage::Children { .. } | Stage::Killed => return None,
+                Stage::Ended { .. } if is_lost || status.is_killing => self.kill(),
+                Stage::Ended { until, .. } => return (now < until).then(|| until.min(now + STOP_POLL)),
+                Stage::Children { kill_at } if now >= kill_at => self.kill(),
+                Stage::Children { kill_at } => return has_work.then_some(kill_at),
+                Stage::Killed => return has_work.then_some(Moment::FAR),
             };
         }
     }
 
-    fn on_end(&mut self, now: Moment) -> Stage {
-        // Until it is reaped, the command is a member of its group.
-        let Ok(Some(status)) = self.child.try_wait() else {
-            return Stage::Ended { has_failed: true, until: now };
-        };
+    fn kill(&self) -> Stage {
+        self.processes.signal(Signal::KILL);
+        Stage::Killed
+    }
+
+    fn on_end(&mut self, status: ExitStatus, now: Moment) -> Stage {
         let is_cause = |signal: &Signal| status_code(status) == signal_code(*signal);
         // Such as a SIGHUP that a service takes for a reload, and its start script does not.
         self.was_stopped |= self.last_passed_on.as_ref().is_some_and(is_cause);
@@ -327,7 +346,7 @@ impl LeasedCommand {
         self.leave_terminal(status);
         let lag = if is_cause(&Signal::TERM) {
             LAG_AFTER_SIGTERM
-        } else if self.processes.group_runs() {
+        } else if self.watchdog.status().group_runs {
             LAG_WITH_CHILDREN
         } else if status.success() {
             Duration::ZERO
@@ -340,19 +359,17 @@ impl LeasedCommand {
     /// If only the children of the command are left, kills them.
     fn kill_children(&mut self) {
         if let Stage::Children { .. } = self.stage {
-            self.stage = Stage::Killed;
-            self.cut_short_by = Some(Signal::KILL);
+            self.stage = self.kill();
         }
     }
 
     fn enforce(&mut self, signal: Signal, subject: &str) {
         if signal == Signal::KILL {
             self.processes.signal(signal);
-            self.kill_children();
             say(format!("killing the command: {subject} is lost or about to expire"));
         } else {
             self.processes.terminate();
-            self.processes.terminate_others();
+            self.processes.order(&Order::TerminateOthers);
             say(format!("ending the command: {subject} is lost or about to expire"));
         }
     }
@@ -387,13 +404,7 @@ impl LeasedCommand {
     /// Lends the terminal to a command that was stopped because it wants to use it, and suspends this
     /// process together with the command.
     fn follow_terminal(&mut self, lease: &LeaseState, subject: &str) {
-        let stopped = self.stopped();
-        if stopped.is_some() {
-            // If this process is killed now, the kernel ends the stopped group with SIGHUP before the watchdog looks.
-            // Only one command has the terminal, but all commands of a worker may be stopped together.
-            self.processes.remember_others(self.terminal.is_none());
-        }
-        match stopped {
+        match self.watchdog.take_stop() {
             Some(Signal::TTIN | Signal::TTOU) => {
                 self.pause = Pause::NeedsTerminal;
                 if !self.resume() {
@@ -445,21 +456,6 @@ impl LeasedCommand {
         terminal.take_back(status.signal().is_some());
         let key = [Signal::INT, Signal::QUIT].into_iter().find(|key| status.signal() == Some(key.as_raw()));
         self.key_for_job = key.filter(|_| !self.was_asked_to_end);
-    }
-
-    /// The signal that has stopped the command since the last call.
-    fn stopped(&self) -> Option<Signal> {
-        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-        let stopped = rustix::process::waitid(WaitId::Pid(self.group), options).ok()??;
-        stopped.stopping_signal().and_then(Signal::from_named_raw)
-    }
-}
-
-impl Drop for LeasedCommand {
-    fn drop(&mut self) {
-        if !self.is_over {
-            self.processes.signal(Signal::KILL);
-        }
     }
 }
 

@@ -1,32 +1,32 @@
 //! [`SharedGroupLease`]: one of several leases under which a process group works at the moment.
 
-use majorityd_command::watchdog::WatchedCommand;
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 use tokio::sync::watch;
 
-use super::changed;
 use super::deadline::{Deadline, watchdog_at};
+use super::{Processes, changed};
 use crate::client::LeaseState;
 use crate::runtime::{Clock, Moment};
 
 /// Until this is dropped, the watchdog kills the group before the lease expires.
-pub struct SharedGroupLease {
-    group: Pid,
+pub struct SharedGroupLease<'a> {
+    processes: &'a Processes,
     lease: watch::Receiver<LeaseState>,
     deadline: Deadline,
-    watched: WatchedCommand,
+    kill_at: Moment,
 }
 
-impl SharedGroupLease {
+impl<'a> SharedGroupLease<'a> {
     /// Whether enough of a lease is left to begin work.
     pub fn allows_work(lease: &LeaseState, now: Moment) -> bool {
         Deadline::default().signal_due(lease, now).is_none()
     }
 
     /// Call this before the work begins.
-    pub fn new(group: Pid, lease: watch::Receiver<LeaseState>) -> Self {
-        let watched = WatchedCommand::running(group.as_raw_pid(), watchdog_at(&lease.borrow()));
-        Self { group, lease, deadline: Deadline::default(), watched }
+    pub fn new(processes: &'a Processes, lease: watch::Receiver<LeaseState>) -> Self {
+        let kill_at = watchdog_at(&lease.borrow());
+        processes.move_deadline(None, Some(kill_at));
+        Self { processes, lease, deadline: Deadline::default(), kill_at }
     }
 
     /// Waits until the group has to get a signal. If an operator has ended the lease, the group still has the rest of
@@ -35,7 +35,8 @@ impl SharedGroupLease {
         loop {
             let state = LeaseState { loss: None, ..*self.lease.borrow_and_update() };
             let now = clock.now();
-            self.watched.set(self.group.as_raw_pid(), watchdog_at(&state));
+            self.processes.move_deadline(Some(self.kill_at), Some(watchdog_at(&state)));
+            self.kill_at = watchdog_at(&state);
             if let Some(signal) = self.deadline.signal_due(&state, now) {
                 return signal;
             }
@@ -44,5 +45,11 @@ impl SharedGroupLease {
                 () = clock.sleep_until(self.deadline.next_check(&state, now)) => {}
             }
         }
+    }
+}
+
+impl Drop for SharedGroupLease<'_> {
+    fn drop(&mut self) {
+        self.processes.move_deadline(Some(self.kill_at), None);
     }
 }

@@ -1,40 +1,42 @@
 //! Starts commands, and explains why one can't be started.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use majorityd_command::{mark, reaper};
+use majorityd_command::watchdog::{Launch, Watchdog};
 use rustix::io::Errno;
-use tokio::process::{Child, Command};
+use rustix::process::Pid;
 use which::which;
+
+use crate::runtime::Moment;
 
 /// The beginning of a file that shows what it is. Linux looks at as many bytes.
 const HEAD_BYTES: u64 = 256;
 
-/// Starts a program in a process group of its own. Like a shell, runs a script without a `#!` line
+/// Starts a program, and returns its process group. Like a shell, runs a script without a `#!` line
 /// with `sh`.
-pub(super) fn spawn(words: &[OsString], mark: u64, configure: impl Fn(&mut Command)) -> io::Result<Child> {
-    let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let start = |mut command: Command| {
-        configure(&mut command);
-        command.process_group(0);
-        reaper::hold_off(|owned| {
-            let child = mark::passed_on(mark, || command.spawn())?;
-            owned.extend(child.id().and_then(|id| i32::try_from(id).ok()));
-            Ok(child)
-        })
+pub(super) async fn spawn(watchdog: &Watchdog, mut launch: Launch, kill_at: Moment) -> io::Result<Pid> {
+    let start = async |launch: &Launch| {
+        watchdog.launch(launch, kill_at)?;
+        watchdog.changed().await;
+        watchdog.status().started()
     };
-    let mut command = Command::new(program);
-    command.args(arguments);
-    start(command).or_else(|error: io::Error| match which(program) {
-        Ok(script) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) && is_text(&script) => {
-            let mut shell = Command::new("/bin/sh");
-            shell.arg(script).args(arguments);
-            start(shell).map_err(|_| error)
-        }
-        _ => Err(error),
-    })
+    let started = start(&launch).await;
+    if let Err(error) = &started
+        && Errno::from_io_error(error) == Some(Errno::NOEXEC)
+        && let Ok(script) = which(&launch.words[0])
+        && is_text(&script)
+    {
+        launch.words.splice(..1, ["/bin/sh".into(), script.into()]);
+        return start(&launch).await.or(started);
+    }
+    started
+}
+
+/// Whether a command was not started because its lease was about to expire.
+pub fn was_too_late(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::TIME)
 }
 
 /// Why a command can't be started.
@@ -62,7 +64,9 @@ impl StartProblem {
                 | Errno::AGAIN
                 | Errno::INTR
                 | Errno::IO
-                | Errno::STALE,
+                | Errno::STALE
+                | Errno::TIME
+                | Errno::TOOMANYREFS,
             ) => Self::Passing,
             _ if has_run => Self::Passing,
             _ => Self::Lasting,

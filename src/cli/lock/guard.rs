@@ -3,7 +3,7 @@
 //! The command starts after the first extension, with a whole lease.
 //! [`LeasedCommand`] ends it before the lease does.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,12 +16,12 @@ use majorityd_command::exit_code::{
 use majorityd_command::failure::{advises_retry, describe, exit_code, explain, explain_retry};
 use majorityd_command::message::{flush, say, silence};
 use majorityd_command::signals::{Signals, signal_code};
-use tokio::process::Command;
+use majorityd_command::watchdog::Launch;
 use tokio::sync::oneshot;
 
 use crate::cli::input::parse_pair;
 use crate::cli::kv::SHARED_LOCK;
-use crate::cli::leased_command::{End, LeasedCommand, start};
+use crate::cli::leased_command::{DetachFlag, End, LeasedCommand, start};
 use crate::client::{Client, ClientError, Daemons, Lock, LockEvent, LockOptions, Loss};
 use crate::runtime::{Runtime, system};
 use crate::types::ids::is_control;
@@ -42,6 +42,10 @@ pub struct HoldFlags {
     /// Attribute to show in `majorityd lock get` (repeatable)
     #[arg(long = "attribute", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub attributes: Vec<(String, String)>,
+
+    /// What ends with the command.
+    #[command(flatten)]
+    pub detach: DetachFlag,
 
     /// Print no messages
     #[arg(long, short)]
@@ -211,30 +215,41 @@ pub async fn finish(quiet: bool, body: impl Future<Output = Result<u8, u8>>) -> 
 ///
 /// # Errors
 /// The exit code, if the command can't be run, or a signal has come before its start.
-pub async fn run_command(lock: &Lock, command: &[OsString], signals: &mut Signals) -> Result<End, u8> {
+pub async fn run_command(
+    lock: &Lock,
+    command: &[OsString],
+    detach: DetachFlag,
+    signals: &mut Signals,
+) -> Result<End, u8> {
     signals.unless(async {}).await.map_err(signal_code)?;
-    run(lock, command, signals).await.map_err(|error| {
-        say(start::explain(&command[0], &error));
-        if error.kind() == io::ErrorKind::NotFound { EXIT_NO_COMMAND } else { EXIT_NOT_EXECUTABLE }
-    })
+    match start_command(lock, command, detach).await {
+        Ok(mut command) => {
+            command.lend_terminal();
+            Ok(command.wait(Some(signals), "the lock").await)
+        }
+        Err(error) if start::was_too_late(&error) => {
+            say("the command was not started: the lock is lost or about to expire");
+            Ok(End::LeaseLost)
+        }
+        Err(error) => {
+            say(start::explain(&command[0], &error));
+            Err(if error.kind() == io::ErrorKind::NotFound { EXIT_NO_COMMAND } else { EXIT_NOT_EXECUTABLE })
+        }
+    }
 }
 
-async fn run(lock: &Lock, command: &[OsString], signals: &mut Signals) -> io::Result<End> {
+async fn start_command(lock: &Lock, command: &[OsString], detach: DetachFlag) -> io::Result<LeasedCommand> {
     let tokens = lock.locks().iter().map(|lock| (lock.name.clone(), lock.fencing_token.into()));
     let tokens = serde_json::Value::Object(tokens.collect()).to_string();
-    let configure = |command: &mut Command| {
-        command
-            .env("MAJORITYD_LOCK_NAME", lock.name())
-            .env("MAJORITYD_FENCING_TOKEN", lock.fencing_token().to_string())
-            .env("MAJORITYD_FENCING_TOKENS", &tokens)
-            .env_remove(SHARED_LOCK);
-        if !lock.is_exclusive() {
-            command.env(SHARED_LOCK, "true");
-        }
-    };
-    let mut command = LeasedCommand::start(command, configure, system::runtime().clock, lock.state())?;
-    command.lend_terminal();
-    command.wait(Some(signals), "the lock").await
+    let mut launch = Launch::new(command);
+    launch.set("MAJORITYD_LOCK_NAME", lock.name());
+    launch.set("MAJORITYD_FENCING_TOKEN", lock.fencing_token().to_string());
+    launch.set("MAJORITYD_FENCING_TOKENS", tokens);
+    launch.variables.remove(OsStr::new(SHARED_LOCK));
+    if !lock.is_exclusive() {
+        launch.set(SHARED_LOCK, "true");
+    }
+    LeasedCommand::start(detach.start_watchdog()?, launch, system::runtime().clock, lock.state()).await
 }
 
 /// The default owner. It is unique, so that a repeated request is safe and no other client takes

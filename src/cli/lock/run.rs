@@ -118,7 +118,7 @@ impl RunArgs {
         if self.command.is_empty() {
             return Ok(wait_for_signal(&mut guard, lock).await);
         }
-        let ended = run_command(&lock, &self.command, &mut guard.signals).await;
+        let ended = run_command(&lock, &self.command, self.hold.detach, &mut guard.signals).await;
         let released = lock.finish().await;
         Ok(match ended {
             Ok(End::Exited(_)) if released == Released::WasLost => {
@@ -126,7 +126,7 @@ impl RunArgs {
                 EXIT_LOST
             }
             Ok(End::Exited(status)) => status_code(status),
-            Ok(End::LeaseLost) => EXIT_LOST,
+            Ok(End::LeaseLost | End::Abandoned) => EXIT_LOST,
             Err(code) => code,
         })
     }

@@ -6,10 +6,10 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, PipeReader};
 use std::os::unix::process::ExitStatusExt as _;
 use std::pin::pin;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,9 +19,10 @@ use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_LOST, EXIT_NO_COMMAND, EXI
 use majorityd_command::failure::{self, exit_code};
 use majorityd_command::message::say;
 use majorityd_command::output::printable;
+use majorityd_command::watchdog::Launch;
 use rustix::process::Signal;
 use tokio::io::AsyncWriteExt as _;
-use tokio::process::{ChildStdin, Command};
+use tokio::net::unix::pipe;
 use tokio::sync::{Notify, watch};
 use tonic::{Code, Status};
 
@@ -29,8 +30,9 @@ use super::core::ask;
 use super::show::{effect_notes, removal_text};
 use super::stderr_tail::StderrTail;
 use super::then::{FILE_VARIABLE, ThenFile};
+use crate::cli::leased_command::pool::WatchdogPool;
 use crate::cli::leased_command::start::{self, StartProblem};
-use crate::cli::leased_command::{End, KILL_AFTER, LeasedCommand, Processes, status_code};
+use crate::cli::leased_command::{DetachFlag, End, KILL_AFTER, LeasedCommand, Processes, status_code};
 use crate::client::{Client, LeaseState, QueueStub, Refused, Settlement, Verdict, consumer_name};
 use crate::proto::v1;
 use crate::runtime::{Runtime, system};
@@ -70,12 +72,19 @@ pub(super) struct CommandRules {
     /// Don't read COMMAND's stderr at all: it gets that of the worker, and not a pipe
     #[arg(long, conflicts_with = "details")]
     no_details: bool,
+    #[command(flatten)]
+    pub(super) detach: DetachFlag,
 }
 
 impl CommandRules {
-    /// A pipe, to learn its end. A terminal stays, because programs behave differently without one.
-    pub(super) fn stderr(&self) -> Stdio {
-        if self.no_details || io::stderr().is_terminal() { Stdio::inherit() } else { Stdio::piped() }
+    /// Makes stderr a pipe, to learn its end. A terminal stays, because programs behave differently without one.
+    pub(super) fn pipe_stderr(&self, launch: &mut Launch) -> io::Result<Option<PipeReader>> {
+        if self.no_details || io::stderr().is_terminal() {
+            return Ok(None);
+        }
+        let (reader, writer) = io::pipe()?;
+        launch.stderr = Some(writer.into());
+        Ok(Some(reader))
     }
 
     /// A job's output can have secrets. Without `--details`, its item only says where that output is.
@@ -108,17 +117,25 @@ pub(super) struct Commands {
     /// The client of the worker.
     client: Client,
     running: RefCell<Vec<Rc<Processes>>>,
+    pub(super) watchdogs: WatchdogPool,
     /// Tells the worker to take no more items.
     pub(super) stop: Notify,
     pub(super) is_stopping: Cell<bool>,
-    /// The worker has signalled its commands because it stops.
-    pub(super) has_interrupted: Cell<bool>,
+    /// The last signal that the worker has sent to its commands because it stops.
+    interruption: Cell<Option<Signal>>,
     /// Some command was started.
     has_run: Cell<bool>,
     /// The exit code if the command can't be run.
     failure: Cell<Option<u8>>,
     /// The exit code of the last command.
     last: Cell<u8>,
+}
+
+/// A command, and the other ends of its pipes.
+struct Started {
+    command: LeasedCommand,
+    stdin: pipe::Sender,
+    stderr: Option<PipeReader>,
 }
 
 impl Commands {
@@ -132,9 +149,10 @@ impl Commands {
         Self {
             queue,
             words,
+            watchdogs: WatchdogPool::new(rules.detach),
             rules,
             shares_stderr: concurrency > 1,
-            has_interrupted: Cell::new(false),
+            interruption: Cell::new(None),
             runtime: system::runtime(),
             client,
             running: RefCell::default(),
@@ -153,6 +171,8 @@ impl Commands {
 
     /// The worker's signals reach these processes until `ended` completes.
     pub(super) async fn signalling<T>(&self, processes: Rc<Processes>, ended: impl Future<Output = T>) -> T {
+        // It may have come during their start.
+        self.interruption.get().inspect(|signal| processes.signal(*signal));
         self.running.borrow_mut().push(processes.clone());
         let end = ended.await;
         self.running.borrow_mut().retain(|other| !Rc::ptr_eq(other, &processes));
@@ -181,6 +201,10 @@ impl Commands {
         self.is_stopping.get()
     }
 
+    pub(super) fn has_interrupted(&self) -> bool {
+        self.interruption.get().is_some()
+    }
+
     /// Stops the worker with this exit code.
     pub(super) fn fail(&self, problem: &str, code: u8) {
         say(problem);
@@ -196,7 +220,7 @@ impl Commands {
 
     /// Ends all running commands.
     pub(super) fn interrupt(&self, signal: Signal) {
-        self.has_interrupted.set(true);
+        self.interruption.set(Some(signal));
         self.signal(signal);
     }
 
@@ -212,14 +236,14 @@ impl Commands {
         lease: watch::Receiver<LeaseState>,
     ) -> Verdict {
         let then = ThenFile::new(&*self.runtime.entropy);
-        let mut command = match self.start(&item, &then, lease).await {
-            Ok(command) => command,
+        let Started { command, stdin, stderr } = match self.start(&item, &then, lease).await {
+            Ok(started) => started,
             Err(settlement) => return settlement.into(),
         };
         let payload = std::mem::take(&mut item.payload);
-        let (feeding, feeder) = abortable(feed(command.take_stdin(), payload));
+        let (feeding, feeder) = abortable(feed(stdin, payload));
         self.runtime.spawner.spawn(Box::pin(feeding.map(|_| ())));
-        let mut tail = command.take_stderr().and_then(|stderr| StderrTail::start(stderr).ok());
+        let mut tail = stderr.and_then(|stderr| StderrTail::start(stderr).ok());
         let (ended, timed_out) = self.signalling(command.processes(), self.wait(command, &item.id)).await;
         feeder.abort();
         // systemd also signals the commands, so any failure during a stop may be due to that stop.
@@ -230,7 +254,12 @@ impl Commands {
             .unwrap_or_default();
         let mut is_dead = false;
         let settlement = match (ended, timed_out) {
-            (Ok(End::LeaseLost), _) => {
+            (End::Abandoned, _) => {
+                // Each further job would be one more than the worker's concurrency.
+                self.fail("taking no more items, because a command still runs without its lease", EXIT_LOST);
+                Settlement::Expire
+            }
+            (End::LeaseLost, _) => {
                 let id = &item.id;
                 let now = self.whereabouts(id).await;
                 say(format!("the command for {id:?} was ended with its lease: {now}"));
@@ -241,7 +270,7 @@ impl Commands {
                 self.last.set(EXIT_TIMED_OUT);
                 failed(&item.id, format!("timed out after {} s", timeout.as_secs_f64()))
             }
-            (Ok(End::Exited(status)), None) => {
+            (End::Exited(status), None) => {
                 self.last.set(status_code(status));
                 is_dead = status.code().is_some_and(|code| self.rules.dead_exit_code.contains(&code));
                 if status.success() {
@@ -252,7 +281,6 @@ impl Commands {
                     failed(&item.id, describe(status))
                 }
             }
-            (Err(error), None) => failed(&item.id, format!("unknown exit status: {error}")),
         };
         if self.shares_stderr && matches!(settlement, Settlement::Nack(_)) {
             log_output("stderr", &item.id, &details);
@@ -263,14 +291,16 @@ impl Commands {
     }
 
     /// Waits for the end of a command. Also returns the time limit if that has ended it.
-    async fn wait(&self, command: LeasedCommand, id: &str) -> (io::Result<End>, Option<Duration>) {
+    async fn wait(&self, command: LeasedCommand, id: &str) -> (End, Option<Duration>) {
         let processes = command.processes();
         let subject = format!("the lease of the item {id:?}");
         let is_over = Cell::new(false);
-        let is_signalled = |has_failed| {
-            is_over.get() || self.has_interrupted.get() || (has_failed && self.is_stopping.get())
-        };
-        let mut ended = pin!(command.wait_for_group(None, &subject, is_signalled));
+        let is_signalled =
+            |has_failed| is_over.get() || self.has_interrupted() || (has_failed && self.is_stopping.get());
+        let mut ended = pin!(command.wait_for_group(None, &subject, is_signalled).map(|(end, watchdog)| {
+            self.watchdogs.keep(watchdog);
+            end
+        }));
         let Some(timeout) = self.rules.timeout else { return (ended.await, None) };
         if let Either::Left((ended, _)) = select(&mut ended, self.runtime.sleep(timeout)).await {
             return (ended, None);
@@ -349,21 +379,15 @@ impl Commands {
         item: &v1::ReservedItem,
         then: &ThenFile,
         lease: watch::Receiver<LeaseState>,
-    ) -> Result<LeasedCommand, Settlement> {
+    ) -> Result<Started, Settlement> {
         let clock = &self.runtime.clock;
         let missing_until = clock.now() + MISSING_FOR;
         let mut is_waiting = false;
         loop {
-            let started = LeasedCommand::start(
-                &self.words,
-                |command| self.configure(command, item, then),
-                clock.clone(),
-                lease.clone(),
-            );
-            let error = match started {
-                Ok(command) => {
+            let error = match self.start_once(item, then, &lease).await {
+                Ok(started) => {
                     self.has_run.set(true);
-                    return Ok(command);
+                    return Ok(started);
                 }
                 Err(error) => error,
             };
@@ -389,18 +413,30 @@ impl Commands {
         }
     }
 
-    fn configure(&self, command: &mut Command, item: &v1::ReservedItem, then: &ThenFile) {
-        command.stdin(Stdio::piped()).stderr(self.rules.stderr());
+    async fn start_once(
+        &self,
+        item: &v1::ReservedItem,
+        then: &ThenFile,
+        lease: &watch::Receiver<LeaseState>,
+    ) -> io::Result<Started> {
+        let (watchdog, _turn) = self.watchdogs.take().await?;
+        let mut launch = Launch::new(&self.words);
         // Remove variables of a lock or a worker that runs this process. They say nothing about
         // this item.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| is_attribute(name)) {
-            command.env_remove(name);
+        let is_stale =
+            |name: &OsStr| is_attribute(name) || name == "MAJORITYD_LOCK_NAME" || name == "MAJORITYD_GROUP";
+        launch.variables.retain(|name, _| !is_stale(name));
+        launch.set(FILE_VARIABLE, then.path());
+        for (name, value) in environment(&self.queue, item) {
+            launch.set(name, value);
         }
-        command
-            .env_remove("MAJORITYD_LOCK_NAME")
-            .env_remove("MAJORITYD_GROUP")
-            .env(FILE_VARIABLE, then.path())
-            .envs(environment(&self.queue, item));
+        let (reader, writer) = io::pipe()?;
+        launch.stdin = Some(reader.into());
+        let stdin = pipe::Sender::from_owned_fd(writer.into())?;
+        let stderr = self.rules.pipe_stderr(&mut launch)?;
+        let command =
+            LeasedCommand::start(watchdog, launch, self.runtime.clock.clone(), lease.clone()).await?;
+        Ok(Started { command, stdin, stderr })
     }
 }
 
@@ -430,10 +466,8 @@ pub(super) fn describe(status: ExitStatus) -> String {
 }
 
 /// Writes the payload. A command may end, or close its standard input, without reading all of it.
-async fn feed(input: Option<ChildStdin>, payload: impl AsRef<[u8]>) {
-    if let Some(mut input) = input {
-        let _ = input.write_all(payload.as_ref()).await;
-    }
+async fn feed(mut input: pipe::Sender, payload: impl AsRef<[u8]>) {
+    let _ = input.write_all(payload.as_ref()).await;
 }
 
 /// The environment variables that describe an item. The lease id is secret and not among them.

@@ -1,13 +1,12 @@
 //! [`StderrTail`]: passes a command's stderr on, and keeps its end.
 
-use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, PipeReader, Read as _, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
 use majorityd_command::reaper;
 use parking_lot::Mutex;
-use tokio::process::{ChildStderr, Command};
+use tokio::process::Command;
 use tokio::sync::oneshot;
 
 use crate::runtime::Runtime;
@@ -19,7 +18,7 @@ const POLL: Duration = Duration::from_millis(50);
 const POLLS_MAX: usize = 100;
 
 pub(super) struct StderrTail {
-    pipe: Arc<File>,
+    pipe: Arc<PipeReader>,
     state: Arc<Mutex<Copied>>,
     closed: oneshot::Receiver<()>,
     is_closed: bool,
@@ -36,14 +35,9 @@ struct Copied {
 
 impl StderrTail {
     /// Copies in a thread: a full stderr must block the command, and not the task that watches its lease.
-    pub(super) fn start(stderr: ChildStderr) -> io::Result<Self> {
+    pub(super) fn start(stderr: PipeReader) -> io::Result<Self> {
         let (open, closed) = oneshot::channel();
-        let tail = Self {
-            pipe: Arc::new(stderr.into_owned_fd()?.into()),
-            state: Arc::default(),
-            closed,
-            is_closed: false,
-        };
+        let tail = Self { pipe: Arc::new(stderr), state: Arc::default(), closed, is_closed: false };
         let pipe = tail.pipe.clone();
         let state = tail.state.clone();
         std::thread::Builder::new().spawn(move || {
@@ -91,7 +85,7 @@ impl StderrTail {
     }
 }
 
-fn copy(mut pipe: &File, state: &Mutex<Copied>) {
+fn copy(mut pipe: &PipeReader, state: &Mutex<Copied>) {
     let mut buffer = [0; KEPT_BYTES];
     while !state.lock().is_handed_over {
         let bytes = match pipe.read(&mut buffer) {

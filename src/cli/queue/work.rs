@@ -146,6 +146,7 @@ impl Work {
         };
         let mut working = pin!(working);
         let mut reporting_pauses = pin!(report_pauses(&queue, client.daemons(), &*commands.runtime.clock));
+        let mut trimming = pin!(commands.watchdogs.trim(&commands.runtime));
         let mut requests = Requests::default();
         loop {
             let signal = tokio::select! {
@@ -153,6 +154,7 @@ impl Work {
                 signal = signals.next() => signal,
                 code = &mut working => return code,
                 () = &mut reporting_pauses => continue,
+                never = &mut trimming => match never {},
             };
             let running = server.as_ref().map_or_else(|| commands.running(), JobServer::open_requests);
             match requests.count(signal, commands.runtime.clock.now()) {

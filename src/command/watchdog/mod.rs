@@ -1,201 +1,180 @@
-//! The watchdog: a second process that kills commands if this one can't.
+//! The watchdog: the parent of a command. It ends the command with all descendants, even if this process can't.
 //!
-//! This process may be killed or stopped (`kill -9`, the OOM killer, `kill -STOP`) while a command
-//! runs. Then the watchdog kills the command's process group and its other
-//! [descendants](crate::descendants): at once if this process has ended, otherwise before the lease
-//! expires.
+//! ```text
+//! majorityd ── socket ── lease-watchdog ── command ── descendants
+//!                              └── orphans
+//! ```
+//! On Linux it is a child subreaper: see prctl(2). So each orphan becomes its child, whatever its group or session,
+//! and the work has ended when it has no child left.
 //!
-//! The two are connected by a pipe. When this process ends, however that happens, the kernel closes
-//! the pipe. The watchdog starts in its own session, so it survives signals to this job. Its name does
-//! not contain "majorityd", so `pkill -f majorityd` does not end both. Its parent is not this
-//! process, whose only children are the commands.
+//! This process may be killed or stopped while a command runs. Then the watchdog kills the command: at once if the
+//! socket closes, otherwise before the lease expires. It blocks all signals and has its own process group, so it
+//! survives signals to this job. Its name does not contain "majorityd", so `pkill -f majorityd` does not end both.
 
 mod guard;
-mod order;
+mod launch;
+mod messages;
+mod tree;
 
-use std::collections::BTreeMap;
-use std::ffi::OsStr;
+use std::cell::{Ref, RefCell};
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 
 use majorityd_runtime::Moment;
-use majorityd_runtime::system::{self, SharedMoment};
 use nix::sys::signal::{SigSet, SigmaskHow};
-use parking_lot::Mutex;
+use rustix::net::RecvFlags;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::Interest;
+use tokio::net::UnixStream;
+use tokio::signal::unix::{SignalKind, signal};
 
-use self::guard::Guard;
-use self::order::{Group, Order};
-use crate::descendants::Known;
-use crate::exit_code::{EXIT_FAILURE, EXIT_OK};
+pub use self::guard::run;
+pub use self::launch::{INHERITED, Inherited, Launch};
+pub use self::messages::{Order, Remains, Status};
 use crate::message::say;
-use crate::process_table::Process;
-use crate::{mark, os, reaper};
+use crate::{os, reaper};
 
 /// The name of the process. The binary becomes a watchdog if it is started with this name.
 pub const WATCHDOG: &str = "lease-watchdog";
-/// The argument of the process that only starts the watchdog, so that it gets another parent and session.
-const START: &str = "start";
 
-/// The environment variable with the path of this binary, which the name [`WATCHDOG`] does not tell.
-const PROGRAM: &str = "LEASE_WATCHDOG_PROGRAM";
-/// The environment variable that describes this process, which may have ended before the watchdog can look at it.
-const ORIGIN: &str = "LEASE_WATCHDOG_ORIGIN";
-
-/// Hints leave the rest of the pipe to orders that must not be lost. It holds 64 KiB.
-const HINT_BYTES_MAX: u64 = 16 << 10;
-
-/// The watchdog of this process.
-static RUNNING: Mutex<Watchdog> = Mutex::new(Watchdog { orders: None, commands: BTreeMap::new() });
-
-struct Watchdog {
-    orders: Option<OwnedFd>,
-    /// By mark: the process group and the moment to kill it.
-    commands: BTreeMap<u64, (Group, Moment)>,
-}
-
-/// A command that the watchdog kills, unless this is dropped first.
-pub struct WatchedCommand {
-    mark: u64,
-}
-
-impl WatchedCommand {
-    /// Announces a command. If this process is killed before it can say which process group the command
-    /// has, the watchdog finds it by a variable in its environment.
-    pub fn announce(kill_at: Moment) -> Self {
-        Self::running(0, kill_at)
-    }
-
-    /// Watches a process group. If it is watched several times, the earliest moment counts.
-    pub fn running(group: i32, kill_at: Moment) -> Self {
-        let watched = Self { mark: mark::draw() };
-        watched.set(group, kill_at);
-        watched
-    }
-
-    /// The environment variable that the command needs.
-    pub fn variable(&self) -> (&'static str, String) {
-        (mark::VARIABLE, self.mark.to_string())
-    }
-
-    /// The value of that variable.
-    pub fn mark(&self) -> u64 {
-        self.mark
-    }
-
-    /// Says which process group the command has, and when to kill it.
-    pub fn set(&self, number: i32, kill_at: Moment) {
-        let mut watchdog = RUNNING.lock();
-        let before = watchdog.commands.get(&self.mark).copied();
-        let group = Group { number, ..before.map(|(group, _)| group).unwrap_or_default() };
-        if before != Some((group, kill_at)) {
-            watchdog.commands.insert(self.mark, (group, kill_at));
-            watchdog.send(self.mark);
-        }
-    }
-
-    /// Names a descendant that the watchdog may not find by itself. A watchdog that lags far behind does not get it.
-    pub fn add(&self, known: Known) {
-        let has_room =
-            |orders: &&OwnedFd| rustix::io::ioctl_fionread(orders).is_ok_and(|it| it < HINT_BYTES_MAX);
-        if let Some(orders) = RUNNING.lock().orders.as_ref().filter(has_room) {
-            let _ = rustix::io::write(orders, &Order::Add(known).encode(self.mark));
-        }
-    }
-
-    /// The command's own group has ended, and only other descendants may be left.
-    pub fn forget_group(&self) {
-        let mut watchdog = RUNNING.lock();
-        if let Some((group, _)) = watchdog.commands.get_mut(&self.mark) {
-            group.has_ended = true;
-            watchdog.send(self.mark);
-        }
-    }
-
-    /// The command has ended.
-    pub fn end(&self) {
-        let mut watchdog = RUNNING.lock();
-        if watchdog.commands.remove(&self.mark).is_some() {
-            watchdog.send(self.mark);
-        }
-    }
-}
-
-impl Drop for WatchedCommand {
-    fn drop(&mut self) {
-        self.end();
-    }
+/// A watchdog, for one command at a time. Dropping it kills a command that was not [released](Self::release).
+pub struct Watchdog {
+    process: Child,
+    socket: UnixStream,
+    status: RefCell<Status>,
 }
 
 impl Watchdog {
-    fn send(&mut self, mark: u64) {
-        if self.orders.as_ref().is_some_and(|orders| self.write(orders, mark).is_ok()) {
-            return;
+    /// Starts one. Its commands run in `folder`, or else in the working directory of this process.
+    ///
+    /// # Errors
+    /// The operating system refuses it.
+    pub fn start(folder: Option<&Path>) -> io::Result<Self> {
+        // If it inherited an ignored SIGCHLD, the kernel would reap its children.
+        drop(signal(SignalKind::child())?);
+        let (socket, theirs) = UnixStream::pair()?;
+        // Both sides wait for the rest of a message.
+        rustix::io::ioctl_fionbio(&socket, false)?;
+        rustix::io::ioctl_fionbio(&theirs, false)?;
+        let mut command = Command::new(os::own_program());
+        command
+            .arg0(WATCHDOG)
+            .stdin(OwnedFd::from(theirs.into_std()?))
+            .stdout(Stdio::null())
+            .process_group(0);
+        if let Some(folder) = folder {
+            command.current_dir(folder);
         }
-        // There is no watchdog yet, or it was killed.
-        let started = start().and_then(|orders| {
-            self.commands.keys().try_for_each(|&mark| self.write(&orders, mark))?;
-            Ok(orders)
-        });
-        match started {
-            Ok(orders) => self.orders = Some(orders),
-            Err(error) => say(format!(
-                "can't start the watchdog: {error}. If this process is killed, its command goes on without a lease"
-            )),
-        }
+        let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+        let process =
+            reaper::hold_off(|owned| command.spawn().inspect(|it| _ = owned.insert(it.id().cast_signed())));
+        mask.thread_set_mask()?;
+        // The caller would blame the command for a missing file.
+        let process = process.map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => {
+                io::Error::other(format!("can't start its parent, {WATCHDOG}: {error}"))
+            }
+            _ => error,
+        })?;
+        Ok(Self { process, socket, status: RefCell::default() })
     }
 
-    fn write(&self, orders: &OwnedFd, mark: u64) -> io::Result<()> {
-        let order = match self.commands.get(&mark) {
-            Some(&(group, kill_at)) => Order::Watch { group, kill_at: SharedMoment::from_local(kill_at) },
-            None => Order::End,
-        };
-        rustix::io::write(orders, &order.encode(mark))?;
+    /// Orders the start of a command. The next status has the [result](Status::started).
+    ///
+    /// # Errors
+    /// Nothing was started.
+    pub fn launch(&self, launch: &Launch, kill_at: Moment) -> io::Result<()> {
+        let (stdin, stdout, stderr) = (io::stdin(), io::stdout(), io::stderr());
+        let streams = [
+            launch.stdin.as_ref().map_or(stdin.as_fd(), OwnedFd::as_fd),
+            launch.stdout.as_ref().map_or(stdout.as_fd(), OwnedFd::as_fd),
+            launch.stderr.as_ref().map_or(stderr.as_fd(), OwnedFd::as_fd),
+        ];
+        self.wake();
+        messages::send(&self.socket, &Order::Start(launch.prepare(kill_at)?), &streams, true)?;
+        self.status.replace(Status { remains: Remains::Work, ..Status::default() });
         Ok(())
     }
-}
 
-/// Starts a watchdog. Returns the end of the pipe that it reads from.
-fn start() -> io::Result<OwnedFd> {
-    let origin = Process::own().map(Process::encode).unwrap_or_default();
-    let orders = reaper::hold_off(|_| {
-        // Signals to this job or service are for its commands. The starter and the watchdog inherit this mask.
-        let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-        let starter = itself(START).env(ORIGIN, origin).stdin(Stdio::piped()).spawn();
-        mask.thread_set_mask()?;
-        let mut starter = starter?;
-        let orders = starter.stdin.take();
-        starter.wait()?;
-        orders.ok_or_else(|| io::Error::from(io::ErrorKind::BrokenPipe))
-    })?;
-    let orders = OwnedFd::from(orders);
-    // A watchdog that does not read must not block this process.
-    rustix::io::ioctl_fionbio(&orders, true)?;
-    Ok(orders)
-}
-
-/// The command that runs this binary as a watchdog.
-fn itself(argument: &str) -> Command {
-    let program =
-        std::env::var_os(PROGRAM).filter(|_| argument != START).map_or_else(os::own_program, Into::into);
-    let mut command = Command::new(&program);
-    command.env(PROGRAM, program);
-    command.arg0(WATCHDOG).arg(argument).current_dir("/").stdout(Stdio::null()).stderr(Stdio::null());
-    command
-}
-
-/// Runs the process with the name [`WATCHDOG`]. Returns the exit code.
-pub fn run(argument: Option<&OsStr>) -> u8 {
-    if start_or_guard(argument).is_ok() { EXIT_OK } else { EXIT_FAILURE }
-}
-
-fn start_or_guard(argument: Option<&OsStr>) -> io::Result<()> {
-    if argument == Some(OsStr::new(START)) {
-        // Commands start when this process has ended. By then, a kill of their job or session must miss the watchdog.
-        rustix::process::setsid()?;
-        return itself("run").spawn().map(|_| ());
+    /// If the watchdog has died, the next status says so.
+    pub fn order(&self, order: &Order) {
+        self.wake();
+        let _ = messages::send(&self.socket, order, &[], true);
     }
-    let origin = std::env::var(ORIGIN).ok().and_then(|origin| Process::decode(&origin));
-    Guard::new(&*system::clock(), origin).run()
+
+    /// `None` if it was killed while it had no command.
+    pub fn if_alive(mut self) -> Option<Self> {
+        matches!(self.process.try_wait(), Ok(None)).then_some(self)
+    }
+
+    /// No process can block SIGSTOP.
+    fn wake(&self) {
+        let _ = kill_process(Pid::from_child(&self.process), Signal::CONT);
+    }
+
+    /// The last status that was received.
+    pub fn status(&self) -> Ref<'_, Status> {
+        self.status.borrow()
+    }
+
+    /// The signal that has stopped the command since the last call.
+    pub fn take_stop(&self) -> Option<Signal> {
+        self.status.borrow_mut().stopped_by.take().and_then(Signal::from_named_raw)
+    }
+
+    /// Waits for the next status. Never completes after the last one.
+    pub async fn changed(&self) {
+        if self.status().remains != Remains::Work {
+            return std::future::pending().await;
+        }
+        let _ = self.socket.async_io(Interest::READABLE, || self.receive(RecvFlags::DONTWAIT)).await;
+    }
+
+    /// Receives the next status.
+    ///
+    /// # Errors
+    /// There is none, and `flags` forbid a wait.
+    pub fn receive(&self, flags: RecvFlags) -> io::Result<()> {
+        let status = match messages::receive(&self.socket, flags) {
+            Ok((status, _)) => status,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(error),
+            Err(_) => self.kill_without_it(),
+        };
+        self.status.replace(status);
+        Ok(())
+    }
+
+    /// The watchdog has died, so its orphans can't be found.
+    fn kill_without_it(&self) -> Status {
+        let last = self.status().clone();
+        say(format!("the command's parent, {WATCHDOG}, was killed; killing the command"));
+        if let Some(command) = Pid::from_raw(last.command).filter(|_| last.group_runs) {
+            let mut processes = vec![tree::Process::leader(command)];
+            processes.extend(tree::descendants(command));
+            let denied = tree::kill(&processes, None);
+            if !denied.is_empty() {
+                say(format!("no permission to kill {denied}; the command still runs"));
+            }
+        }
+        let killed = Some(Signal::KILL.as_raw());
+        Status { exit: last.exit.or(killed), cut_short_by: killed, remains: Remains::Strangers, ..last }
+    }
+
+    /// Lets the remaining processes live on.
+    pub fn release(self) {
+        self.status.borrow_mut().remains = Remains::Strangers;
+    }
+}
+
+impl Drop for Watchdog {
+    fn drop(&mut self) {
+        if self.status.get_mut().remains != Remains::Work {
+            let _ = self.process.kill();
+            let _ = self.process.wait();
+        }
+        reaper::hold_off(|owned| owned.remove(&self.process.id().cast_signed()));
+    }
 }

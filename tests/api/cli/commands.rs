@@ -21,6 +21,18 @@ pub(super) fn start(command: &mut Command) -> (Child, Pid, Printed) {
     (child, Pid::from_raw(id.parse().unwrap()).unwrap(), lines)
 }
 
+/// The same command, started by another program.
+pub(super) fn behind(wrapper: &[&str], inner: &Command) -> Command {
+    let mut command = Command::new(wrapper[0]);
+    command.args(&wrapper[1..]).arg(inner.get_program()).args(inner.get_args());
+    command.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    command
+}
+
+pub(super) fn next_process(printed: &mut Printed) -> Pid {
+    Pid::from_raw(printed.next().unwrap().unwrap().parse().unwrap()).unwrap()
+}
+
 /// Whether the process has ended. It may wait for its parent to read its exit status.
 pub(super) fn has_ended(process: Pid) -> bool {
     let state = Command::new("ps").args(["-o", "state=", "-p", &process.as_raw_pid().to_string()]).output();
@@ -209,9 +221,10 @@ fn stopped_command_can_be_ended() {
 #[test]
 fn watchdog_outlives_a_job_that_is_killed_at_its_start() {
     let daemon = daemon();
-    let script = "echo $$; kill -s KILL -- -$PPID; exec sleep 120";
+    let script = "echo $$; kill -s KILL -- -$JOB; exec sleep 120";
     for round in 0..10 {
-        let mut lock = daemon.command(&["lock", &round.to_string(), "--", "sh", "-c", script]);
+        let lock = daemon.command(&["lock", &round.to_string(), "--", "sh", "-c", script]);
+        let mut lock = behind(&["sh", "-c", r#"JOB=$$ exec "$@""#, "sh"], &lock);
         let (mut child, command, _printed) = start(lock.process_group(0));
         assert_eq!(child.wait().unwrap().code(), None);
         wait_for_end(command);

@@ -1,23 +1,19 @@
 //! Jobs that a wrapper such as `timeout` has moved out of their command's process group.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use harness::terminal::Terminal;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::commands::{Printed, has_ended, start, wait_for_end};
+use super::commands::{behind, has_ended, next_process, start, wait_for_end};
 use super::{daemon, json_of, signal};
 
 const JOB: &str = "sh -c 'echo $$; exec sleep 120'";
-/// As `sudo` does.
+/// Leaves no sign of where a process comes from.
 const UNMARK: &str = "env -i prlimit --locks=unlimited";
 /// Only reports SIGTERM.
 const STUBBORN_JOB: &str = r#"sh -c 'trap "echo stopping" TERM; echo $$; while :; do sleep 0.05; done'"#;
-
-fn next_process(printed: &mut Printed) -> Pid {
-    Pid::from_raw(printed.next().unwrap().unwrap().parse().unwrap()).unwrap()
-}
 
 #[test]
 fn stop_keeps_the_lock_until_the_wrapped_job_has_ended() {
@@ -37,10 +33,10 @@ fn stop_keeps_the_lock_until_the_wrapped_job_has_ended() {
 }
 
 #[test]
-fn wrapped_job_ends_with_its_lock_and_detached_one_does_not() {
+fn leave_detached_spares_other_sessions_but_not_other_groups() {
     let daemon = daemon();
     let wrapped = format!("timeout 120 {JOB}");
-    // The second has lost its parent and its environment, and the third its mark.
+    // The second has lost its parent and its environment, and the third its limits.
     let scripts = [
         format!("{wrapped}; :"),
         format!("(env -i {wrapped} &); sleep 120"),
@@ -50,8 +46,17 @@ fn wrapped_job_ends_with_its_lock_and_detached_one_does_not() {
         for end in ["stop", "lost", "killed", "frozen"] {
             let name = format!("{end}-{number}");
             let script = format!("setsid {JOB} & read go; {script}");
-            let mut holder =
-                daemon.command(&["lock", &name, "--owner=twin", "--ttl=5s", "--", "sh", "-c", &script]);
+            let mut holder = daemon.command(&[
+                "lock",
+                &name,
+                "--owner=twin",
+                "--ttl=5s",
+                "--leave-detached",
+                "--",
+                "sh",
+                "-c",
+                &script,
+            ]);
             let (mut child, detached, mut printed) = start(holder.stdin(Stdio::piped()));
             drop(child.stdin.take());
             let job = next_process(&mut printed);
@@ -94,7 +99,6 @@ fn item_is_not_done_if_the_worker_has_ended_its_job() {
     assert_eq!(item["item"]["state"], "ITEM_STATE_READY");
 }
 
-/// They share a reading of the process table, in which some of them still run.
 #[test]
 fn jobs_that_finish_together_during_a_stop_are_done() {
     const JOBS: usize = 30;
@@ -116,7 +120,7 @@ fn jobs_that_finish_together_during_a_stop_are_done() {
 }
 
 #[test]
-fn watchdog_kills_a_job_that_only_majorityd_has_seen() {
+fn watchdog_kills_a_job_that_has_outlived_its_command() {
     let daemon = daemon();
     let script = format!("{UNMARK} timeout 120 {STUBBORN_JOB}; :");
     let (mut child, job, mut printed) = start(&mut daemon.command(&["lock", "a", "--", "sh", "-c", &script]));
@@ -129,7 +133,7 @@ fn watchdog_kills_a_job_that_only_majorityd_has_seen() {
 
 /// The watchdog races with the end of `majorityd`, so this takes many rounds.
 #[test]
-fn watchdog_kills_a_job_that_only_its_parent_leads_to() {
+fn watchdog_kills_a_job_with_its_command() {
     let daemon = daemon();
     let script = format!("{UNMARK} timeout 120 {JOB}; :");
     for round in 0..40 {
@@ -142,7 +146,6 @@ fn watchdog_kills_a_job_that_only_its_parent_leads_to() {
     }
 }
 
-/// The kernel then ends the suspended shell, which races with the watchdog's search.
 #[test]
 fn watchdog_kills_the_job_of_a_suspended_command() {
     let daemon = daemon();
@@ -162,9 +165,8 @@ fn watchdog_kills_the_job_of_a_suspended_command() {
     }
 }
 
-/// A table for each would take so long that all leases expire.
 #[test]
-fn commands_that_are_suspended_together_share_the_process_table() {
+fn commands_that_are_suspended_together_are_all_continued() {
     const JOBS: usize = 100;
     let daemon = daemon();
     let mut put = daemon.command(&["queue", "put", "q", "--lines"]);
@@ -173,29 +175,19 @@ fn commands_that_are_suspended_together_share_the_process_table() {
     assert!(put.wait().unwrap().success());
     // Without a shell in its session, the worker continues each command, and says so.
     let work = daemon.command(&["queue", "work", "q", "--concurrency=100", "--ttl=5m", "--", "sh", "-c"]);
-    let mut worker = Command::new("setsid");
-    worker.arg(work.get_program()).args(work.get_args()).arg("echo $$; exec sleep 120");
-    worker.env("MAJORITYD_ENDPOINT", format!("http://{}", daemon.address)).stderr(Stdio::piped());
+    let mut worker = behind(&["setsid"], &work);
+    worker.arg("echo $$; exec sleep 120").stderr(Stdio::piped());
     let (mut child, first, mut printed) = start(&mut worker);
     let jobs = Vec::from_iter((1..JOBS).map(|_| next_process(&mut printed)).chain([first]));
-    let counters = format!("/proc/{}/io", child.id());
-    let reads = || -> usize {
-        let text = std::fs::read_to_string(&counters).unwrap();
-        text.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap().parse().unwrap()
-    };
     signal(&child, Signal::STOP);
-    let before = reads();
     for job in jobs {
         kill_process(job, Signal::TSTP).unwrap();
     }
     signal(&child, Signal::CONT);
     let said = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
     assert_eq!(said.filter(|line| line.contains("not suspended")).take(JOBS).count(), JOBS);
-    let reads = reads() - before;
     child.kill().unwrap();
     child.wait().unwrap();
-    // Half of what a table for each command takes, with about 14 reads for each process.
-    assert!(reads < 7 * JOBS * JOBS, "{reads} reads");
 }
 
 #[test]

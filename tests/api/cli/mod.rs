@@ -27,6 +27,8 @@ mod verify;
 #[cfg(target_os = "linux")]
 mod watchdog;
 mod words;
+#[cfg(target_os = "linux")]
+mod wrappers;
 
 use std::net::SocketAddr;
 use std::process::{Child, Command, Output, Stdio};

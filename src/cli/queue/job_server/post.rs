@@ -5,6 +5,8 @@ use std::future::pending;
 use std::time::Duration;
 
 use http::StatusCode;
+use majorityd_command::message::say;
+use majorityd_command::watchdog::Order;
 use rustix::process::Signal;
 use tokio::sync::watch;
 
@@ -51,7 +53,7 @@ impl Post<'_> {
     ) -> Result<JobAnswer, Silence> {
         let Self { run, id, .. } = self;
         let clock = &*self.supervisor.commands.runtime.clock;
-        let mut shared = SharedGroupLease::new(run.processes.group(), self.lease.clone());
+        let mut shared = SharedGroupLease::new(&run.processes, self.lease.clone());
         let is_expiring = Cell::new(false);
         let enforce = async {
             loop {
@@ -60,7 +62,11 @@ impl Post<'_> {
                 run.retire(format!("the lease of {id:?} was about to expire"));
                 run.end_with(signal);
                 if signal == Signal::TERM {
-                    run.processes.terminate_others();
+                    run.processes.order(&Order::TerminateOthers);
+                } else if let Some(denied) = run.processes.denied() {
+                    say(format!(
+                        "the lease of {id:?} ends, but the server still runs: no permission to kill {denied}"
+                    ));
                 }
             }
         };
@@ -115,7 +121,7 @@ impl Post<'_> {
             _ = lease.wait_for(|lease| lease.loss.is_some()) => return Err(Silence::LeaseEnded),
             timed_out = self.time_limit() => return Err(timed_out),
         };
-        let is_interrupted = run.is_signalled() || commands.has_interrupted.get();
+        let is_interrupted = run.is_signalled() || commands.has_interrupted();
         if answer.as_ref().is_ok_and(|answer| answer.status.is_success() && !answer.has_own_end) {
             commands.runtime.sleep(if commands.is_stopping() { LAG_AFTER_SIGTERM } else { EXIT_LAG }).await;
             if run.has_exited() {

@@ -6,12 +6,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use majorityd_command::signals::signal_code;
+use majorityd_command::watchdog::Order;
 use rustix::process::Signal;
 use tokio::sync::SetOnce;
 
 use crate::cli::leased_command::{Processes, status_code};
 use crate::cli::queue::item_command::describe;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, Runtime};
 
 /// How often to look whether the server has started or ended.
 pub(super) const POLL: Duration = Duration::from_millis(25);
@@ -74,10 +75,11 @@ impl ServerRun {
         self.was_ready.get() && !self.retired.initialized()
     }
 
-    /// Before the first job, each descendant is a part of the server, even if it calls `setsid`.
-    pub fn adopt_parts(&self) {
-        if !self.was_ready.get() {
-            self.processes.adopt_all();
+    /// Before the first job, each descendant is a part of the server, even if it calls `setsid`, as `php-fpm -F` does.
+    pub async fn spare_what_jobs_detach(&self, runtime: &Runtime) {
+        self.processes.order(&Order::SpareNewSessions);
+        while !self.processes.is_sparing() {
+            runtime.sleep(POLL).await;
         }
     }
 

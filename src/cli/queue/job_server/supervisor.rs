@@ -2,16 +2,16 @@
 
 use std::cell::RefCell;
 use std::convert::Infallible;
-use std::io::{self, ErrorKind};
-use std::process::Stdio;
+use std::fs::File;
+use std::io::{self, ErrorKind, PipeReader};
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
 use majorityd_command::exit_code::EXIT_FAILURE;
 use majorityd_command::message::say;
+use majorityd_command::watchdog::{Launch, Watchdog};
 use rustix::process::Signal;
-use tokio::process::Command;
 use tokio::sync::watch;
 
 use super::address::JobUrl;
@@ -87,11 +87,11 @@ impl Supervisor<'_> {
                 break;
             }
             let started = self.now();
-            let Some(server) = self.start(give_up) else {
+            let Some((server, stderr)) = self.start(give_up).await else {
                 self.wait_until(started + Duration::from_secs(1)).await;
                 continue;
             };
-            let run = self.watch(server, give_up).await;
+            let run = self.watch(server, stderr, give_up).await;
             let was_sound = run.has_answered() || self.now().since(started) > BACKOFF.1;
             pause = if was_sound { BACKOFF.0 } else { BACKOFF.1.min(2 * pause) };
             if commands.is_stopping() {
@@ -110,7 +110,7 @@ impl Supervisor<'_> {
         Ok(())
     }
 
-    fn start(&self, give_up: Moment) -> Option<LeasedCommand> {
+    async fn start(&self, give_up: Moment) -> Option<(LeasedCommand, Option<PipeReader>)> {
         let Commands { words, runtime, rules, .. } = self.commands;
         let (_, lease) = watch::channel(LeaseState {
             ttl: CENTURY,
@@ -118,45 +118,51 @@ impl Supervisor<'_> {
             is_confirmed: true,
             loss: None,
         });
-        let configure = |command: &mut Command| _ = command.stdin(Stdio::null()).stderr(rules.stderr());
-        let started = LeasedCommand::start(words, configure, runtime.clock.clone(), lease);
+        let start = async {
+            let mut launch = Launch { stdin: Some(File::open("/dev/null")?.into()), ..Launch::new(words) };
+            let stderr = rules.pipe_stderr(&mut launch)?;
+            Ok((
+                LeasedCommand::start(Watchdog::start(None)?, launch, runtime.clock.clone(), lease).await?,
+                stderr,
+            ))
+        };
         let report = |error: &io::Error| match StartProblem::of(error, self.current.borrow().is_some()) {
             StartProblem::Passing if self.now() < give_up => say(start::explain(&words[0], error)),
             StartProblem::Passing | StartProblem::Lasting | StartProblem::TooLong => {
                 self.commands.fail_to_start(error)
             }
         };
-        started.inspect_err(report).ok()
+        start.await.inspect_err(report).ok()
     }
 
     /// Returns when all processes of the server have ended.
-    async fn watch(&self, mut server: LeasedCommand, give_up: Moment) -> Rc<ServerRun> {
+    async fn watch(
+        &self,
+        mut server: LeasedCommand,
+        stderr: Option<PipeReader>,
+        give_up: Moment,
+    ) -> Rc<ServerRun> {
         let runtime = &self.commands.runtime;
         let run = Rc::new(ServerRun::new(server.processes()));
         server.keep_exit_status();
-        let tail = server.take_stderr().and_then(|stderr| StderrTail::start(stderr).ok());
+        let tail = stderr.and_then(|stderr| StderrTail::start(stderr).ok());
         let last = self.current.replace(Some(run.clone()));
         // Handlers may run in children of a process that has ended.
         let waits_for_children = |_| {
             run.note_exit();
-            run.adopt_parts();
             true
         };
         let ended = server.wait_for_group(None, "the server", waits_for_children);
-        let end = tokio::select! {
+        let (end, _) = tokio::select! {
             end = self.commands.signalling(run.processes.clone(), ended) => end,
             never = self.serve(&run, last, give_up) => match never {},
         };
         run.note_exit();
-        // Killed processes still have the port for a moment.
-        while !run.processes.have_ended() {
-            runtime.sleep(POLL).await;
-        }
         let output =
             OptionFuture::from(tail.map(|tail| tail.end_and_hand_over(runtime))).await.unwrap_or_default();
         let crash = match end {
-            Ok(End::Exited(status)) => run.crash_in(status),
-            Ok(End::LeaseLost) | Err(_) => Some("unknown exit status".to_owned()),
+            End::Exited(status) => run.crash_in(status),
+            End::LeaseLost | End::Abandoned => Some("unknown exit status".to_owned()),
         };
         let _ = run.ended.set(Ending { crash, output });
         run
@@ -169,7 +175,9 @@ impl Supervisor<'_> {
             if !self.readiness.wait(runtime, give_up).await {
                 return run.retire("it was not ready in time");
             }
-            run.adopt_parts();
+            if self.commands.rules.detach.leave_detached {
+                run.spare_what_jobs_detach(runtime).await;
+            }
             if is_on_probation {
                 runtime.sleep(PROBATION).await;
             }
@@ -181,7 +189,6 @@ impl Supervisor<'_> {
             _ = run.retired.wait() => {}
             () = get_ready => {}
         }
-        run.adopt_parts();
         while run.open.get() > 0 && !run.is_signalled() {
             runtime.sleep(POLL).await;
         }

@@ -3,14 +3,12 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
 
-use majorityd_command::watchdog::WatchedCommand;
-use majorityd_command::{os, reaper};
+use majorityd_command::watchdog::{Launch, Order, Remains, Watchdog};
 use majorityd_runtime::Moment;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::net::RecvFlags;
+use rustix::process::Signal;
 
 /// Lines of a log that a message shows.
 const TAIL_LINES: usize = 5;
@@ -26,12 +24,12 @@ pub struct Process {
     pub variables: Vec<(&'static str, OsString)>,
     /// More arguments, for its next start.
     pub flags: Vec<&'static str>,
-    child: Option<(Child, WatchedCommand)>,
+    watchdog: Option<Watchdog>,
 }
 
 impl Process {
     pub fn new(name: String, words: Vec<OsString>, folder: PathBuf) -> Self {
-        Self { name, words, folder, variables: Vec::new(), flags: Vec::new(), child: None }
+        Self { name, words, folder, variables: Vec::new(), flags: Vec::new(), watchdog: None }
     }
 
     /// # Errors
@@ -40,54 +38,46 @@ impl Process {
         let failed = |error| format!("can't start {:?}: {error}", self.words[0]);
         std::fs::create_dir_all(&self.folder).map_err(failed)?;
         let log = File::create(self.folder.join("log")).map_err(failed)?;
-        let watched = WatchedCommand::announce(Moment::FAR);
-        let mut command = Command::new(&self.words[0]);
-        // The environment may have the settings of a real cluster.
-        command
-            .env_clear()
-            .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
-            .envs([watched.variable()])
-            .envs(self.variables.clone());
-        command
-            .args(&self.words[1..])
-            .args(&self.flags)
-            .current_dir(&self.folder)
-            .env("STATE_DIRECTORY", &self.folder);
-        // In a group of its own, it does not get the Ctrl-C that is meant for this process.
-        command.process_group(0).stdin(Stdio::null()).stdout(log.try_clone().map_err(failed)?).stderr(log);
-        let child = reaper::hold_off(|owned| command.spawn().inspect(|child| _ = owned.insert(id_of(child))))
-            .map_err(failed)?;
-        watched.set(id_of(&child), Moment::FAR);
-        self.child = Some((child, watched));
+        // The environment may have the settings of a real cluster, so only PATH is passed on.
+        let mut launch = Launch {
+            words: self.words.iter().cloned().chain(self.flags.iter().map(Into::into)).collect(),
+            variables: std::env::vars_os().filter(|(name, _)| name == "PATH").collect(),
+            stdin: Some(File::open("/dev/null").map_err(failed)?.into()),
+            stdout: Some(log.try_clone().map_err(failed)?.into()),
+            stderr: Some(log.into()),
+        };
+        self.variables.iter().for_each(|(name, value)| launch.set(name, value));
+        launch.set("STATE_DIRECTORY", &self.folder);
+        let watchdog = Watchdog::start(Some(&self.folder)).map_err(failed)?;
+        watchdog.launch(&launch, Moment::FAR).map_err(failed)?;
+        watchdog.receive(RecvFlags::empty()).map_err(failed)?;
+        watchdog.status().started().map_err(failed)?;
+        self.watchdog = Some(watchdog);
         Ok(())
     }
 
     pub fn id(&self) -> Option<i32> {
-        self.child.as_ref().map(|(child, _)| id_of(child))
+        Some(self.watchdog.as_ref()?.status().started().ok()?.as_raw_pid())
     }
 
-    /// Also signals its own children, such as the one that rewrites a server's file. The child has not been
-    /// waited for, so no other process group can have its id.
+    /// Also signals its own children, such as the one that rewrites a server's file.
     pub fn signal(&self, signal: Signal) {
-        if let Some(id) = self.id().and_then(Pid::from_raw) {
-            let _ = kill_process_group(id, signal);
-        }
+        self.watchdog.iter().for_each(|watchdog| watchdog.order(&Order::Signal(signal.as_raw())));
     }
 
     pub fn kill(&mut self) {
         self.signal(Signal::KILL);
-        if let Some((mut child, watched)) = self.child.take() {
-            watched.end();
-            let _ = child.wait();
-            reaper::hold_off(|owned| owned.remove(&id_of(&child)));
+        if let Some(watchdog) = self.watchdog.take() {
+            while watchdog.status().remains == Remains::Work && watchdog.receive(RecvFlags::empty()).is_ok() {
+            }
         }
     }
 
     /// Whether it was started and has ended since.
     pub fn has_ended(&mut self) -> bool {
-        let Some(id) = self.id().and_then(Pid::from_raw) else { return false };
-        // It keeps its id until its own children have been killed.
-        let has_ended = os::has_ended(id);
+        let Some(watchdog) = &self.watchdog else { return false };
+        while watchdog.status().exit.is_none() && watchdog.receive(RecvFlags::DONTWAIT).is_ok() {}
+        let has_ended = watchdog.status().exit.is_some();
         if has_ended {
             self.kill();
         }
@@ -106,8 +96,4 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-fn id_of(child: &Child) -> i32 {
-    child.id().cast_signed()
 }

@@ -42,14 +42,21 @@ fn ready_path_is_asked_again_if_it_hangs() {
 #[test]
 fn detached_job_can_write_to_stderr_after_the_worker_has_ended() {
     let stage = Stage::with(&[("job", "detach")]);
-    assert!(stage.worker(&["--drain"], &SERVER).stderr(Stdio::null()).status().unwrap().success());
+    assert!(
+        stage
+            .worker(&["--drain", "--leave-detached"], &SERVER)
+            .stderr(Stdio::null())
+            .status()
+            .unwrap()
+            .success()
+    );
     std::fs::write(stage.folder.path().join("go"), "").unwrap();
     wait_until("the job has finished", || stage.folder.path().join("finished").exists());
 }
 
 #[cfg(target_os = "linux")]
 #[test]
-fn part_of_the_server_ends_with_it_and_a_detached_job_does_not() {
+fn part_of_the_server_ends_with_it_and_so_does_a_detached_job_by_default() {
     use rustix::process::{Pid, Signal, kill_process};
 
     use super::super::commands::{has_ended, wait_for_end};
@@ -58,11 +65,12 @@ fn part_of_the_server_ends_with_it_and_a_detached_job_does_not() {
     // Like `php-fpm -D`, it calls setsid, and loses its parent and its environment.
     let script = r#"(setsid env -i sh -c 'echo $$ >>parts; exec sleep 120' &); until [ -s parts ]; do :; done; exec "$@""#;
     let words = [&["sh", "-c", script, "sh"][..], &SERVER].concat();
-    for (flag, fault) in
-        [("--timeout=3s", None), ("--ttl=5s", Some(Signal::KILL)), ("--ttl=5s", Some(Signal::STOP))]
-    {
+    let ends = [("--timeout=3s", None), ("--ttl=5s", Some(Signal::KILL)), ("--ttl=5s", Some(Signal::STOP))];
+    for ((flag, fault), is_left) in ends.into_iter().flat_map(|end| [(end, false), (end, true)]) {
+        let flags =
+            Vec::from_iter(["--drain", flag].into_iter().chain(is_left.then_some("--leave-detached")));
         let stage = Stage::with(&[("job", "detach await=never")]);
-        let mut worker = stage.worker(&["--drain", flag], &words).spawn().unwrap();
+        let mut worker = stage.worker(&flags, &words).spawn().unwrap();
         let processes = |file| -> Vec<_> {
             let text = std::fs::read_to_string(stage.folder.path().join(file)).unwrap_or_default();
             text.lines().filter_map(|line| Pid::from_raw(line.parse().ok()?)).collect()
@@ -75,7 +83,11 @@ fn part_of_the_server_ends_with_it_and_a_detached_job_does_not() {
         }
         worker.wait().unwrap();
         assert!(processes("parts").into_iter().all(has_ended), "{fault:?}");
-        assert!(!has_ended(processes("detached")[0]), "{fault:?}");
-        kill_process(processes("detached")[0], Signal::KILL).unwrap();
+        let detached = processes("detached")[0];
+        if is_left {
+            assert!(!has_ended(detached), "{fault:?}");
+            kill_process(detached, Signal::KILL).unwrap();
+        }
+        wait_for_end(detached);
     }
 }

@@ -21,11 +21,10 @@ mod request;
 mod run;
 mod supervisor;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use http::StatusCode;
 use majorityd_command::message::say;
 use tokio::sync::{RwLock, watch};
 
@@ -58,7 +57,6 @@ pub(super) struct JobServer<'a> {
     harmful: RefCell<HarmfulItems>,
     /// The worker stops after a number of items, and a returned one would count.
     counts_items: bool,
-    has_warned_of_proxy: Cell<bool>,
 }
 
 /// How the delivery of an item ends, after any number of requests.
@@ -90,7 +88,6 @@ impl<'a> JobServer<'a> {
             turn: RwLock::default(),
             harmful: RefCell::default(),
             counts_items,
-            has_warned_of_proxy: Cell::new(false),
         })
     }
 
@@ -171,11 +168,10 @@ impl<'a> JobServer<'a> {
                     isolation = Isolation::Alone;
                     may_block = is_blocked;
                 }
-                Silence::TimedOut { limit, .. } => {
+                Silence::TimedOut { reason, .. } => {
                     if may_block {
                         self.harmful.borrow_mut().remember(id, Isolation::Alone);
                     }
-                    let reason = format!("timed out after {} s", limit.as_secs_f64());
                     return Outcome::Failed { reason, details: String::new() };
                 }
                 Silence::Broken(_) if !was_alone => isolation = Isolation::Alone,
@@ -254,13 +250,6 @@ impl<'a> JobServer<'a> {
         // A handler that asks to get the item again has not done it, even if it has forgotten the status.
         if answer.status.is_success() && !answer.is_without_attempt {
             return Settlement::Ack.into();
-        }
-        // A handler may pass this status on from elsewhere, so it is no reason for a restart.
-        if answer.status == StatusCode::GATEWAY_TIMEOUT && !self.has_warned_of_proxy.replace(true) {
-            say(
-                "warning: the server has answered 504. If a proxy such as nginx has stopped waiting, the handler \
-                 goes on beside its own retry. Set --timeout, and the proxy's time limit above it",
-            );
         }
         // The handler's own reason may have a token, so only the item gets it.
         let status = format!("HTTP status {}", answer.status.as_u16());

@@ -27,7 +27,8 @@ const CRASH_LAG: Duration = Duration::from_millis(200);
 /// Why a request has no answer.
 pub(super) enum Silence {
     TimedOut {
-        limit: Duration,
+        /// Such as "timed out after 5 s".
+        reason: String,
         /// The server has answered nothing else in the second half of that time.
         is_blocked: bool,
     },
@@ -113,6 +114,7 @@ impl Post<'_> {
         request: JobRequest,
     ) -> Result<JobAnswer, Silence> {
         let Self { run, supervisor: Supervisor { commands, .. }, .. } = self;
+        let began = commands.runtime.clock.now();
         let mut lease = self.lease.clone();
         let mut answer = tokio::select! {
             biased;
@@ -129,6 +131,16 @@ impl Post<'_> {
             }
         }
         match answer {
+            // A proxy has stopped waiting, and the handler behind it may still run.
+            Ok(answer)
+                if !is_interrupted
+                    && answer.status == StatusCode::GATEWAY_TIMEOUT
+                    && !answer.is_from_handler() =>
+            {
+                let waited = commands.runtime.clock.now().since(began);
+                Err(self
+                    .timed_out(waited, format!("timed out after {} s: HTTP status 504", waited.as_secs())))
+            }
             Ok(answer)
                 if !is_interrupted
                     || answer.has_own_end && (answer.status.is_success() || answer.is_dead) =>
@@ -162,8 +174,12 @@ impl Post<'_> {
         let commands = self.supervisor.commands;
         let Some(limit) = commands.rules.timeout else { return pending().await };
         commands.runtime.sleep(limit).await;
-        let now = commands.runtime.clock.now();
-        let is_blocked = self.run.last_answer.get().is_none_or(|last| now.since(last) > limit / 2);
-        Silence::TimedOut { limit, is_blocked }
+        self.timed_out(limit, format!("timed out after {} s", limit.as_secs_f64()))
+    }
+
+    fn timed_out(&self, waited: Duration, reason: String) -> Silence {
+        let now = self.supervisor.commands.runtime.clock.now();
+        let is_blocked = self.run.last_answer.get().is_none_or(|last| now.since(last) > waited / 2);
+        Silence::TimedOut { reason, is_blocked }
     }
 }

@@ -34,11 +34,10 @@ fn failed_item_says_why() {
     let stage = Stage::with(&[
         ("named", "status=500 majorityd-reason=relay-is-away"),
         ("moved", "status=301 location=/job/"),
-        ("late-1", "status=504"),
-        ("late-2", "status=504"),
+        ("late", "status=504 majorityd-reason=bank-is-slow"),
     ]);
     let (_, _, said) = told(stage.worker(&["--drain"], &SERVER).output().unwrap());
-    assert_eq!(said.matches("warning: the server has answered 504").count(), 1, "{said}");
+    assert_eq!(stage.item("late", "DEAD")["reason"], "bank-is-slow");
     let found = stage.run(&["dead", "q", "--reason=relay"]).to_string();
     assert!(found.contains("named") && !found.contains("moved"), "{found}");
     let moved = stage.item("moved", "DEAD");

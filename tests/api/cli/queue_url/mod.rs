@@ -105,12 +105,13 @@ fn only_the_item_that_crashes_the_server_uses_an_attempt() {
 
 #[test]
 fn unanswered_item_keeps_its_lease_until_the_server_has_ended() {
-    for (steps, reason) in [("await=never", "timed out"), ("drop", "no answer")] {
+    for (steps, reason) in [("await=never", "timed out"), ("drop", "no answer"), ("status=504", "timed out")]
+    {
         let stage = Stage::with(&[]);
         [("first", steps), ("next", "")]
             .into_iter()
             .for_each(|(id, steps)| _ = stage.run(&["put", "q", steps, "--id", id, "--group=g"]));
-        let limit = if steps == "drop" { "--timeout=1h" } else { "--timeout=3s" };
+        let limit = if steps == "await=never" { "--timeout=3s" } else { "--timeout=1h" };
         expect(stage.worker(&["--drain", limit], &SERVER), 1, reason);
         stage.item("first", "DEAD");
         assert!(stage.log().contains("post first\nrestart\npost next\n"), "{}", stage.log());

@@ -164,20 +164,24 @@ class Extending(asyncio.Future[LockLost]):
 
     def __init__(self, lease: Lease[Any]) -> None:
         super().__init__()
+        self._lease = lease
         pause = timer_length(lease._time_to_extension())
-        self._step: asyncio.TimerHandle | asyncio.Task[LockLost] = self.get_loop().call_later(pause, self._start, lease)
+        self._step: asyncio.TimerHandle | asyncio.Task[LockLost] = self.get_loop().call_later(pause, self._start)
 
     def cancel(self, msg: Any = None) -> bool:
         self._step.cancel()
         return super().cancel(msg)
 
-    def _start(self, lease: Lease[Any]) -> None:
-        self._step = asyncio.create_task(lease._extend_until_lost())
+    def _start(self) -> None:
+        self._step = asyncio.create_task(self._lease._extend_until_lost())
         self._step.add_done_callback(self._on_end)
 
     def _on_end(self, task: asyncio.Task[LockLost]) -> None:
-        if task.cancelled() or self.done():
-            self.cancel()
+        if self.done():
+            return
+        if task.cancelled():
+            # The end of asyncio.run cancels all tasks, but the job may still run.
+            self._start()
         elif (error := task.exception()) is not None:
             self.set_exception(error)
         else:

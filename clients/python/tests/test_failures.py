@@ -13,7 +13,7 @@ import pytest
 from servers import LIMIT, start, until
 
 import majorityd
-from majorityd import _work, testing
+from majorityd import testing
 
 
 @pytest.fixture
@@ -141,29 +141,6 @@ def test_details_store_the_message(client, name):
     assert item.reason.startswith("ValueError: ") and "hunter2" in item.reason and "hunter2" in item.details
 
 
-def test_stuck_thread_takes_no_items_until_it_ends(client, name, stack, monkeypatch, caplog):
-    monkeypatch.setattr(_work, "TIMEOUT_GRACE", 0.1)
-    queue, release, seen = client.queue(name), threading.Event(), []
-    queue.configure(max_attempts=1)
-    queue.put_many(majorityd.NewItem("", id=id) for id in ("hangs", "next"))
-
-    @client.worker(name, timeout=1)
-    def report(item):
-        seen.append(item)
-        release.wait()
-
-    start(stack, report)
-    item = queue.wait_for_item("hangs", LIMIT)
-    assert (item.state, item.reason) == ("dead", "timed out after 1 s") and "in report\n" in item.details
-    assert "release.wait()" in caplog.text and "release.wait()" not in item.details
-    assert seen[0].lost.is_set() and "takes 0 items" in caplog.text
-    with pytest.raises(majorityd.LockLost, match="timed out"):
-        seen[0].check()
-    queue.reserve(wait=LIMIT)[0].nack(delay=0, without_attempt=True)
-    release.set()
-    assert queue.wait_for_item("next", LIMIT).ending == "acked"
-
-
 def test_cancelled_item_that_hangs_holds_up_no_other(client, name, stack):
     queue, begun, release = client.queue(name), threading.Event(), threading.Event()
     queue.put_many(majorityd.NewItem("", id=id) for id in ("hangs", "next"))
@@ -172,27 +149,6 @@ def test_cancelled_item_that_hangs_holds_up_no_other(client, name, stack):
     assert begun.wait(LIMIT) and queue.cancel("hangs", even_if_leased=True)
     until(lambda: (item := queue.item("next")).consumer and item.state == "ready")
     assert queue.reserve(wait=LIMIT)[0].attempt == 1
-
-
-def test_stuck_thread_does_not_keep_the_process(client, daemon, name):
-    client.queue(name).configure(max_attempts=1)
-    client.queue(name).put("")
-    program = f"""
-import majorityd, time
-majorityd._work.TIMEOUT_GRACE = 0
-majorityd.connect({daemon.address!r}).worker({name!r}, timeout=0.1)(lambda item: time.sleep(9999)).run(drain=True)
-"""
-    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=LIMIT)
-    assert ended.returncode == 1 and "NotDrained" in ended.stderr
-    assert client.queue(name).counts().dead == 1
-
-
-def test_drain_fails_if_all_threads_hang(client, name, stack, monkeypatch):
-    monkeypatch.setattr(_work, "TIMEOUT_GRACE", 0)
-    stack.callback((release := threading.Event()).set)
-    client.queue(name).put_many("ab")
-    with pytest.raises(RuntimeError, match="hang"):
-        client.worker(name, timeout=0.1)(lambda item: release.wait()).run(drain=True)
 
 
 @pytest.mark.parametrize("is_command", [False, True])

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import subprocess
 import sys
 import threading
+import time
+from types import FrameType
 
 import pytest
 from servers import LIMIT, Daemon
 
 import majorityd
+from majorityd import _interrupts
 from majorityd._functions import NotRunError
 from majorityd._threads import NAME, Threads
 
@@ -22,7 +26,7 @@ def output_of(program: str, *arguments: str) -> list[str]:
 
 
 def test_each_call_has_a_thread_and_threads_are_used_again() -> None:
-    threads, barrier, used = Threads(may_hang=False), threading.Barrier(4), set[threading.Thread]()
+    threads, barrier, used = Threads(), threading.Barrier(4), set[threading.Thread]()
 
     def meet() -> None:
         used.add(threading.current_thread())
@@ -37,6 +41,59 @@ def test_each_call_has_a_thread_and_threads_are_used_again() -> None:
 
     asyncio.run(main())
     assert [thread.is_alive() for thread in used] == [False] * 4
+
+
+def test_interrupt_hits_neither_the_pool_nor_the_next_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    threads, has_begun, may_end = Threads(), threading.Event(), threading.Event()
+
+    def end_function(_: object) -> bool:
+        """The function ends between the decision and the exception."""
+        may_end.set()
+        time.sleep(0.001)
+        return True
+
+    def function() -> None:
+        has_begun.set()
+        may_end.wait()
+
+    async def main() -> None:
+        for _ in range(100):
+            has_begun.clear()
+            may_end.clear()
+            call = threads.call(function)
+            assert has_begun.wait(LIMIT)
+            call.interrupt()
+            assert (await asyncio.wait({call}, timeout=LIMIT))[0]
+            assert isinstance(call.exception(), _interrupts.JobTimeout)
+            following = threads.call(lambda: time.sleep(0))
+            assert (await asyncio.wait({following}, timeout=LIMIT))[0] and following.exception() is None
+
+    monkeypatch.setattr(_interrupts, "_is_safe", end_function)
+    asyncio.run(main())
+    threads.close()
+
+
+@pytest.mark.parametrize("place", ["client", "logging"])
+def test_interrupt_waits_while_it_would_leave_a_lock_held(client: majorityd.Client, place: str) -> None:
+    handler = logging.Handler()
+    lock = client.lock("interrupted", ttl=300)
+    safe = list[bool]()
+
+    def observe(frame: FrameType, event: str, _: object) -> None:
+        if event == "call" and frame.f_code in (type(lock).__exit__.__code__, logging.Handler.release.__code__):
+            safe.append(_interrupts._is_safe(frame))
+
+    sys.setprofile(observe)
+    try:
+        if place == "client":
+            with lock:
+                pass
+        else:
+            handler.acquire()
+            handler.release()
+    finally:
+        sys.setprofile(None)
+    assert safe == [False]
 
 
 def test_end_of_the_process_waits_for_a_function(client: majorityd.Client, daemon: Daemon) -> None:
@@ -74,7 +131,7 @@ import multiprocessing
 from majorityd._threads import Threads
 
 # As if the event loop were starting a call.
-with Threads(may_hang=False)._closing:
+with Threads()._closing:
     (child := multiprocessing.get_context("fork").Process(target=int)).start()
 child.join(30)
 print(child.exitcode)

@@ -34,7 +34,7 @@ from majorityd._signals import exit_at_sigterm, handled
 from majorityd._threads import Threads
 from majorityd._watch import impatient
 from majorityd._work import Work
-from majorityd.errors import PreconditionFailed
+from majorityd.errors import LockLost, PreconditionFailed
 
 Result = TypeVar("Result")
 
@@ -116,9 +116,38 @@ class Term(Hold[threading.Event]):
         return error is not None and error is self._problem
 
 
+class _ObservedEvent(threading.Event):
+    """Remembers whether a caller has found it set."""
+
+    is_seen = False
+
+    def is_set(self) -> bool:
+        return self._note(super().is_set())
+
+    def wait(self, timeout: float | None = None) -> bool:
+        return self._note(super().wait(timeout))
+
+    def _note(self, is_set: bool) -> bool:
+        if is_set:
+            self.is_seen = True
+        return is_set
+
+
 class Item(BaseItem[threading.Event]):
     __doc__ = BaseItem.__doc__
-    _event = threading.Event
+    _event = _ObservedEvent
+    _has_raised = False
+
+    def check(self) -> None:
+        try:
+            super().check()
+        except LockLost:
+            self._has_raised = True
+            raise
+
+    @property
+    def _has_noticed(self) -> bool:
+        return self._has_raised or (isinstance(self.lost, _ObservedEvent) and self.lost.is_seen)
 
 
 class ReservedItem(BaseReservedItem[threading.Event]):
@@ -313,7 +342,7 @@ def _run(workers: Sequence[Worker[Any]], drain: bool) -> None:
 
     with ExitStack() as stack:
         for worker in workers:
-            worker._threads = Threads(may_hang=worker._work.timeout is not None)
+            worker._threads = Threads()
             stack.callback(worker._threads.close)
         stack.enter_context(handled(stop, SIGTERM, SIGINT))
         run(run_all([worker._work for worker in workers], drain, lambda: is_signalled))
@@ -378,7 +407,10 @@ class Client(BaseClient[Lock]):
         settings of the queue say, or after the delay of a `majorityd.Retry`. Async functions need the worker of
         `majorityd.aio`. After `majorityd.Fail`, the item is dead at once.
 
-        timeout: after this many seconds, `item.lost` is set, `item.check()` raises, and the attempt has failed.
+        timeout: after this many seconds, `item.lost` is set, `item.check()` raises, and the attempt has failed. 5 s
+            later, the thread gets an exception that `except Exception` does not catch. A function that has noticed its
+            timeout by then has 30 s more to clean up first. The item stays leased until the function has ended. If it
+            still runs 30 s after the exception, all workers finish their other jobs, and the process exits with 1.
         details: also store the messages of exceptions, and lines of source code, with a failed item. All readers of the
             queue see them, with any secret in them. By default, only the log has them.
         """

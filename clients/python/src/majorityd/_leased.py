@@ -90,6 +90,15 @@ class BaseItem(Lease[Event]):
             raise self._timed_out
         super().check()
 
+    def _time_out(self, reason: str) -> None:
+        self._timed_out = LockLost(f"{self} {reason}")
+        self.lost.set()
+
+    @property
+    def _has_noticed(self) -> bool:
+        """Whether a function in a thread has learned that it should end. It is probably cleaning up."""
+        return False
+
     def __str__(self) -> str:
         return f"item {self.id!r} of queue {self._queue!r}"
 

@@ -12,6 +12,7 @@ import functools
 import os
 import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
+from types import FrameType
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
 from _majorityd_shared import clock
@@ -102,10 +103,20 @@ def loop() -> asyncio.AbstractEventLoop:
 
 
 def _wait(outcome: concurrent.futures.Future[Result]) -> Result:
+    # The caller may be interrupted here. `concurrent.futures.wait` could then keep a lock that the event loop needs.
+    pending = threading.Lock()
+    pending.acquire()
+    outcome.add_done_callback(lambda _: pending.release())
     # A signal that arrives just before a thread begins to wait does not wake it. So look for signals again.
-    while not outcome.done():
-        concurrent.futures.wait([outcome], timeout=SIGNAL_DELAY)
+    while not pending.acquire(timeout=SIGNAL_DELAY):
+        pass
     return outcome.result()
+
+
+def is_waiting(frame: FrameType) -> bool:
+    """Whether a thread with this innermost frame waits in `run`, which cancels its call after any exception."""
+    caller = frame.f_back
+    return frame.f_code is _wait.__code__ and caller is not None and caller.f_code is run.__code__
 
 
 def run(coroutine: Coroutine[Any, Any, Result]) -> Result:

@@ -1,9 +1,18 @@
-"""Whether this process can use gRPC, which needs real threads and does not survive a fork."""
+"""This process: whether it can use gRPC, which needs real threads and does not survive a fork, and how to end it."""
 
 from __future__ import annotations
 
+import contextlib
+import faulthandler
+import logging
 import os
 import sys
+from typing import NoReturn
+
+# The exit code of a `majorityd` command that has failed. faulthandler uses the same.
+EXIT_FAILURE = 1
+# How long `abort` may take to flush logs and output.
+FLUSH_TIMEOUT = 5.0
 
 FORKED = (
     "the parent process had used majorityd before it forked, and gRPC does not work after that: make the first call "
@@ -45,6 +54,19 @@ def prepare(in_background: bool = False) -> None:
     if eventlet is not None and eventlet.is_monkey_patched("thread"):
         raise RuntimeError(_green("eventlet"))
     _is_used = True
+
+
+def abort() -> NoReturn:
+    """Ends the process from any thread. It runs no `atexit` handlers, because these may wait for a stuck thread."""
+    try:
+        # A stuck thread may hold the lock of a stream. This timer needs neither a lock nor a new Python thread.
+        with contextlib.suppress(OSError, RuntimeError):
+            faulthandler.dump_traceback_later(FLUSH_TIMEOUT, exit=True, file=os.open(os.devnull, os.O_WRONLY))
+        logging.shutdown()
+        sys.stderr.flush()
+        sys.stdout.flush()
+    finally:
+        os._exit(EXIT_FAILURE)
 
 
 def _green(library: str) -> str:

@@ -81,8 +81,6 @@ async def _is_quiet(works: Sequence[Work[Any]]) -> bool:
     for work in works:
         try:
             if await _can_more_come(Queue(work._daemons, work._queue)):
-                if work.timeout and not work._usable:
-                    raise RuntimeError(f"queue {work._queue!r} can't be drained: all functions of its worker hang")
                 return False
         except NotFound:
             pass

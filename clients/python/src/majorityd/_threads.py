@@ -14,43 +14,53 @@ from collections.abc import Callable
 from typing import Any
 
 from majorityd._functions import NotRunError
+from majorityd._interrupts import Interruptible
 from majorityd._lease import log
 
 NAME = "majorityd-worker"
+# Seconds between two attempts to interrupt a function.
+INTERRUPT_INTERVAL = 0.01
 
 
-class _Call(asyncio.Future[None]):
+class Call(asyncio.Future[None]):
+    """It is done when its function has ended."""
+
+    def __init__(self, function: Callable[[], None]) -> None:
+        super().__init__()
+        self.function = Interruptible(function)
+
     def cancel(self, msg: Any = None) -> bool:
         """A thread can't be cancelled."""
         return False
+
+    def interrupt(self) -> None:
+        """Raises JobTimeout in the function, as soon as that is safe."""
+        if not self.done() and not self.function.interrupt():
+            self.get_loop().call_later(INTERRUPT_INTERVAL, self.interrupt)
 
 
 class Threads:
     """They are used again, so functions can keep connections in them.
 
-    `close` and the end of the process wait for them, unless they `may_hang`. ThreadPoolExecutor always waits, and needs
-    more processor time for each call.
+    `close` and the end of the process wait for them. ThreadPoolExecutor needs more processor time for each call.
     """
 
-    def __init__(self, may_hang: bool) -> None:
-        self._may_hang = may_hang
+    def __init__(self) -> None:
         self._threads: list[threading.Thread] = []
-        self._calls: queue.SimpleQueue[tuple[_Call, contextvars.Context, Callable[[], None]] | None]
-        self._calls = queue.SimpleQueue()
+        self._calls: queue.SimpleQueue[tuple[Call, contextvars.Context] | None] = queue.SimpleQueue()
         # No call may follow the None that ends the threads.
         self._closing, self._is_closed = threading.Lock(), False
         # The calls that have ended, with their exceptions. One wake-up of the event loop is for all of them.
-        self._ended: collections.deque[tuple[_Call, BaseException | None]] = collections.deque()
+        self._ended: collections.deque[tuple[Call, BaseException | None]] = collections.deque()
         self._is_woken = False
         # The calls whose futures are not done.
         self._busy = 0
         self._has_warned = False
-        if not may_hang:
-            _awaited.add(self)
+        _awaited.add(self)
 
-    def call(self, function: Callable[[], None]) -> asyncio.Future[None]:
+    def call(self, function: Callable[[], None]) -> Call:
         """Calls it at once, with a copy of the present context. Only for one event loop."""
-        result = _Call()
+        result = Call(function)
         with self._closing:
             if self._is_closed:
                 result.set_exception(NotRunError("the worker's threads have ended, because the process is ending"))
@@ -58,7 +68,7 @@ class Threads:
                 result.set_exception(NotRunError(f"the worker can't start a thread: {error}"))
             else:
                 self._busy += 1
-                self._calls.put((result, contextvars.copy_context(), function))
+                self._calls.put((result, contextvars.copy_context()))
         return result
 
     def _add_thread(self) -> RuntimeError | None:
@@ -77,10 +87,9 @@ class Threads:
         with self._closing:
             self._is_closed = True
             self._calls.put(None)
-        if not self._may_hang:
-            for thread in self._threads:
-                thread.join()
-            _awaited.discard(self)
+        for thread in self._threads:
+            thread.join()
+        _awaited.discard(self)
 
     def _serve(self) -> None:
         while call := self._calls.get():
@@ -89,9 +98,9 @@ class Threads:
             del call
         self._calls.put(None)
 
-    def _run(self, result: _Call, context: contextvars.Context, function: Callable[[], None]) -> None:
+    def _run(self, result: Call, context: contextvars.Context) -> None:
         try:
-            context.run(function)
+            context.run(result.function.run)
         except BaseException as error:
             self._ended.append((result, error))
         else:

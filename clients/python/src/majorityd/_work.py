@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Generic, NoReturn, TypeVar
 
 from _majorityd_shared.clock import now
-from majorityd import _verdicts
+from majorityd import _process, _verdicts
 from majorityd._arguments import UINT32, duration, integer, number, text
 from majorityd._connection import heartbeat_interval
 from majorityd._daemons import Daemon, Daemons, Streams, back_off
@@ -32,12 +33,19 @@ from majorityd._leased import (
     settle_by_call,
 )
 from majorityd._proto import queue_pb2
+from majorityd._threads import Call
 from majorityd.errors import Error, LockLost, is_temporary
 
 # How long a daemon may take to end a stream that the worker has closed.
 CLOSE_GRACE = 2.0
-# How long a function may take to end after its time limit, and after the loss of its item. Then it is stuck.
-TIMEOUT_GRACE, LOSS_GRACE = 5.0, 1.0
+# How long a function in a thread may take to notice its timeout. Then it gets an exception.
+TIMEOUT_GRACE = 5.0
+# How long a function that has timed out may take to clean up.
+END_GRACE = 30.0
+# How long a function may take to end after the loss of its item. Then it is stuck.
+LOSS_GRACE = 1.0
+# Seconds between two checks whether the process can end.
+EXIT_INTERVAL = 0.1
 # How long a worker may overlook its stop while it tries to extend the lease of a new item.
 CONFIRM_STEP = 6.0
 
@@ -45,6 +53,8 @@ CONFIRM_STEP = 6.0
 AnyItem = TypeVar("AnyItem", bound=BaseItem[Any])
 
 all_works: weakref.WeakSet[Work[Any]] = weakref.WeakSet()
+# Set for good when a function that has timed out does not end.
+_is_process_ending = False
 
 
 class Work(Generic[AnyItem]):
@@ -82,9 +92,10 @@ class Work(Generic[AnyItem]):
         self._delivery: Delivery | None = None
         self._extending: dict[str, tuple[AnyItem, Extending]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        # Those of the tasks that have a slot, and how many of these wait for a function whose item is gone.
+        # Those of the tasks that have a slot.
         self._begun: set[asyncio.Task[Any]] = set()
-        self._stuck = 0
+        # The items whose function does not end, although they are lost or have timed out.
+        self._stuck: set[AnyItem] = set()
         self._is_suspended = False
         # Wakes what waits for a slot or a stop.
         self._change = asyncio.Event()
@@ -98,11 +109,16 @@ class Work(Generic[AnyItem]):
     @property
     def is_idle(self) -> bool:
         """Whether no item is here. While the work is suspended, none is on its way either."""
-        return len(self._tasks) <= self._stuck and not (self._is_suspended and self._delivery)
+        return len(self._tasks) <= len(self._stuck) and not (self._is_suspended and self._delivery)
 
     @property
     def _usable(self) -> int:
-        return self._concurrency - self._stuck
+        return self._concurrency - len(self._stuck)
+
+    @property
+    def _has_finished(self) -> bool:
+        """Whether it has stopped, and only stuck functions are left."""
+        return self._stopping.is_set() and self._delivery is None and self.is_idle
 
     def stop(self) -> None:
         """Takes no more items. `run` returns when the functions have finished."""
@@ -126,9 +142,11 @@ class Work(Generic[AnyItem]):
         return delivery.size == self._usable and not self._is_suspended and not self._stopping.is_set()
 
     async def run(self) -> None:
-        """Works until `stop`. If it is cancelled, it cancels the functions and returns their items."""
+        """Works until `stop`. If it is cancelled, it cancels the functions, waits for them, and returns their items."""
         self.loop, self._change, self._misuse = asyncio.get_running_loop(), asyncio.Event(), None
         self._is_suspended = False
+        if _is_process_ending:
+            self.stop()
         consuming = asyncio.create_task(self._consume())
         stopping = asyncio.create_task(self._stopping.wait())
 
@@ -145,10 +163,17 @@ class Work(Generic[AnyItem]):
         try:
             await asyncio.wait({consuming, stopping}, return_when=asyncio.FIRST_COMPLETED)
             await finish()
+            if _is_process_ending:
+                # The caller might close the client that extends the stuck item, or exit with success.
+                await asyncio.sleep(math.inf)
         except asyncio.CancelledError:
             for task in self._begun:
                 task.cancel()
-            await finish()
+            # A further cancellation must not hide running functions from `_end_process`.
+            while True:
+                with contextlib.suppress(asyncio.CancelledError):
+                    await finish()
+                    break
             raise
         finally:
             for task in (consuming, stopping):
@@ -271,74 +296,61 @@ class Work(Generic[AnyItem]):
             return
         if self.unfinished is not None:
             self.unfinished.add(item.id)
-        began, working = now(), asyncio.ensure_future(self._function(item))
-
-        async def give_back() -> None:
-            working.cancel()
-            await asyncio.wait({working}, timeout=self.timeout and max(began + self.timeout + TIMEOUT_GRACE - now(), 0))
-            # A thread can't be cancelled, so its function may have finished.
-            is_finished = working.done() and not working.cancelled()
-            if not working.done():
-                item._lose(LockLost(f"{item} was returned, because its worker was cancelled"))
-            verdict = _verdicts.ended(item, working, self._details) if is_finished else _verdicts.stopped(item)
-            await self._settle(item, verdict, delivery)
-
-        ends: set[asyncio.Future[Any]] = {working, extending}
-        try:
-            await asyncio.wait(ends, timeout=self.timeout, return_when=asyncio.FIRST_COMPLETED)
-        except asyncio.CancelledError:
-            await end_in_spite_of_cancellation(give_back)
-            raise
+        working = asyncio.ensure_future(self._function(item))
+        deadline = _after(self.timeout or math.inf)
+        is_cancelled = await _wait({working, extending}, deadline, on_cancel=working.cancel)
         error = working.exception() if working.done() and not working.cancelled() else None
         if isinstance(error, NotRunError):
             self._misuse = error
             self.stop()
             await self._return_unbegun(item, delivery)
+        elif is_cancelled and working.cancelled():
+            await self._settle(item, _verdicts.stopped(item), delivery)
         elif working.done():
             await self._settle(item, _verdicts.ended(item, working, self._details), delivery)
-        elif self.timeout is not None and not extending.done():
-            nack = _verdicts.timed_out(item, working, self.timeout, self._details)
-            item._timed_out = LockLost(f"{item} {nack.reason}")
-            item.lost.set()
-            async with self._ending(item, working, TIMEOUT_GRACE):
-                if not working.done():
-                    # On an open stream, the daemon would fill the place at once.
-                    await delivery.ended.wait()
-                await self._settle(item, nack, delivery)
-                extending.cancel()
-        else:
+        elif extending.done():
             item._lose(item._problem or extending.result())
-            async with self._ending(item, working, LOSS_GRACE):
-                pass
+            await self._end_lost(item, working, deadline)
             await self._give_up(item, extending, delivery)
+        else:
+            await self._settle(item, await self._end_timed_out(item, working), delivery)
 
-    @contextlib.asynccontextmanager
-    async def _ending(self, item: AnyItem, working: asyncio.Future[Any], grace: float) -> AsyncIterator[None]:
-        """Cancels a function. The block begins when that has ended or is stuck, and is left when it has ended."""
-
-        def on_end(_: object) -> None:
-            # asyncio logs an exception that nothing has asked for.
-            _ = working.cancelled() or working.exception()
-            self._on_change()
-
-        working.add_done_callback(on_end)
+    async def _end_lost(self, item: AnyItem, working: asyncio.Future[Any], deadline: float) -> None:
+        """Returns when the function has ended. Its slot takes no items meanwhile, and its timeout still applies."""
+        working.add_done_callback(_ignore_exception)
         working.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await asyncio.wait({working}, timeout=grace)
+        await _wait({working}, _after(LOSS_GRACE))
         if working.done():
-            yield
             return
-        self._stuck += 1
+        self._stuck.add(item)
         try:
             self._on_change()
             say = log.warning if self._usable else log.error
             say("the function for %s does not end, so this worker takes %d items at a time", item, self._usable)
-            yield
-            # With a time limit, a stop does not wait for it.
-            while not working.done() and not (self.timeout and self._stopping.is_set()):
-                await self._change.wait()
+            await _wait({working}, deadline, on_cancel=working.cancel)
+            if not working.done():
+                await self._end_timed_out(item, working)
         finally:
-            self._stuck -= 1
+            self._stuck.remove(item)
+
+    async def _end_timed_out(self, item: AnyItem, working: asyncio.Future[Any]) -> queue_pb2.ItemNack:
+        """Returns the nack only when the function has ended. Otherwise the retry could run beside it."""
+        assert self.timeout is not None
+        nack = _verdicts.timed_out(item, working, self.timeout, self._details)
+        item._time_out(nack.reason)
+        working.add_done_callback(_ignore_exception)
+        if isinstance(working, Call):
+            await _wait({working}, _after(TIMEOUT_GRACE))
+            if item._has_noticed:
+                await _wait({working}, _after(END_GRACE))
+            working.interrupt()
+        else:
+            working.cancel()
+        await _wait({working}, _after(END_GRACE))
+        if not working.done():
+            self._stuck.add(item)
+            await _end_process(item)
+        return nack
 
     async def _give_up(self, item: AnyItem, extending: Extending, delivery: Delivery, has_begun: bool = True) -> None:
         """Returns an item whose lease has ended.
@@ -437,6 +449,53 @@ class Work(Generic[AnyItem]):
             log.warning("%s was done, but its lease had ended before, so it may be done twice", item)
         if is_ack and settled.HasField("ending") and settled.ending != queue_pb2.ITEM_ENDING_ACKED:
             log.warning("%s was cancelled or purged before its ack, so it has no result and no effects", item)
+
+
+async def _end_process(item: BaseItem[Any]) -> NoReturn:
+    """Lets all workers of the process finish their other jobs first. The item's lease is extended until the end."""
+    global _is_process_ending
+    _is_process_ending = True
+    log.error(
+        "the function for %s has timed out, and has not ended within %g s after the worker tried to stop it. "
+        "This process finishes its other jobs, and then exits with %d",
+        item,
+        END_GRACE,
+        _process.EXIT_FAILURE,
+    )
+    while True:
+        # Other threads may add a worker or close a loop meanwhile. Then the next pass decides.
+        with contextlib.suppress(RuntimeError):
+            running = [(work, loop) for work in all_works if (loop := work.loop) and loop.is_running()]
+            if all(work._has_finished for work, _ in running):
+                _process.abort()
+            for work, loop in running:
+                loop.call_soon_threadsafe(work.stop)
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.sleep(EXIT_INTERVAL)
+
+
+def _after(seconds: float) -> float:
+    return asyncio.get_running_loop().time() + seconds
+
+
+async def _wait(ends: set[asyncio.Future[Any]], deadline: float, on_cancel: Callable[[], object] | None = None) -> bool:
+    """Waits until one of them is done or the deadline has passed, even if it is cancelled. Returns whether it was."""
+    is_cancelled = False
+    while True:
+        timeout = None if deadline == math.inf else deadline - asyncio.get_running_loop().time()
+        try:
+            await asyncio.wait(ends, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+            return is_cancelled
+        except asyncio.CancelledError:
+            is_cancelled = True
+            if on_cancel is not None:
+                on_cancel()
+
+
+def _ignore_exception(working: asyncio.Future[Any]) -> None:
+    """asyncio logs an exception that nothing has asked for."""
+    if not working.cancelled():
+        working.exception()
 
 
 def _lacks_room(error: Error, request: queue_pb2.AckThenRequest) -> bool:

@@ -215,7 +215,7 @@ class Worker(Generic[Result]):
     async def run(self, *, drain: bool = False) -> None:
         """Works until `stop` or SIGTERM, and then finishes the items that it has begun.
 
-        If it is cancelled, for example by Ctrl-C, it cancels the functions and returns their items.
+        If it is cancelled, for example by Ctrl-C, it cancels the functions, waits for them, and returns their items.
         With `drain`, it also ends when no item is ready or at work here. It does not wait for delayed items.
         It raises NotDrained after a signal, or if a job of this run has failed and is dead or waits for its retry.
         """
@@ -312,7 +312,9 @@ class Client(BaseClient[Lock]):
         settings of the queue say, or after the delay of a `majorityd.Retry`.
         After `majorityd.Fail`, the item is dead at once.
 
-        timeout: after this many seconds, the function is cancelled, and the attempt has failed.
+        timeout: after this many seconds, the function is cancelled, and the attempt has failed. The item stays leased
+            until the function has ended. If it still runs after 30 s, all workers finish their other jobs, and the
+            process exits with 1.
         details: also store the messages of exceptions, and lines of source code, with a failed item. All readers of the
             queue see them, with any secret in them. By default, only the log has them.
         """

@@ -57,15 +57,15 @@ mod specific {
             Ok(Self(SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?))
         }
 
-        /// Calls `on_sent` with each signal that a process has sent, and with that process.
-        pub fn take_all(&self, on_sent: impl Fn(nix::sys::signal::Signal, nix::unistd::Pid)) {
-            while let Ok(Some(info)) = self.0.read_signal() {
-                if let Ok(signal) = info.ssi_signo.cast_signed().try_into()
-                    && info.ssi_code == nix::libc::SI_USER
-                {
-                    on_sent(signal, nix::unistd::Pid::from_raw(info.ssi_pid.cast_signed()));
-                }
-            }
+        /// Returns those that a process has sent, each with that process.
+        pub fn take_all(&self) -> Vec<(nix::sys::signal::Signal, nix::unistd::Pid)> {
+            let all = std::iter::from_fn(|| self.0.read_signal().ok()?);
+            let sent = all.filter(|info| info.ssi_code == nix::libc::SI_USER);
+            sent.filter_map(|info| {
+                let sender = nix::unistd::Pid::from_raw(info.ssi_pid.cast_signed());
+                Some((info.ssi_signo.cast_signed().try_into().ok()?, sender))
+            })
+            .collect()
         }
 
         /// Waits for a signal, such as SIGCHLD, or for an event of the socket.
@@ -112,7 +112,9 @@ mod specific {
             Ok(Self)
         }
 
-        pub fn take_all(&self, _on_sent: impl Fn(nix::sys::signal::Signal, nix::unistd::Pid)) {}
+        pub fn take_all(&self) -> Vec<(nix::sys::signal::Signal, nix::unistd::Pid)> {
+            Vec::new()
+        }
 
         pub fn wait(&self, mut socket: Option<PollFd<'_>>, limit: Option<Duration>) {
             let limit = limit.and_then(|limit| limit.min(Duration::from_millis(10)).try_into().ok());

@@ -36,7 +36,7 @@ use std::time::Duration;
 use majorityd_command::exit_code::EXIT_FAILURE;
 use majorityd_command::message::{flush, say};
 use majorityd_command::signals::{Requests, Signals, is_request_to_end, is_stop, signal_code};
-use majorityd_command::watchdog::{Launch, Order, Remains, Watchdog};
+use majorityd_command::watchdog::{Launch, Order, Remains, Watchdog, complaint};
 use rustix::process::{Pid, Signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -261,10 +261,7 @@ impl LeasedCommand {
             Some(exit) if exit.success() => End::Exited(cut_short_by.map_or(exit, ExitStatus::from_raw)),
             Some(exit) => End::Exited(exit),
             None if status.remains == Remains::Work && !status.denied.is_empty() => {
-                say(format!(
-                    "{subject} is lost, but the command still runs: no permission to kill {}",
-                    status.denied
-                ));
+                say(format!("{subject} is lost, but {}", complaint(&status.denied)));
                 End::Abandoned
             }
             None => End::LeaseLost,

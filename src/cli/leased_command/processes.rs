@@ -1,7 +1,6 @@
 //! [`Processes`]: signals a command and its descendants, through their watchdog.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
 use majorityd_command::watchdog::{Order, Watchdog};
@@ -13,16 +12,13 @@ use crate::runtime::system::SharedMoment;
 /// All processes of a command. After its end, the methods do nothing.
 pub struct Processes {
     watchdog: Weak<Watchdog>,
-    /// When each lease needs them killed, and how many leases have that moment.
-    deadlines: RefCell<BTreeMap<Moment, usize>>,
-    /// The watchdog has the earliest one.
-    kill_at: Cell<Moment>,
+    /// When each lease needs them killed. The watchdog has the earliest moment.
+    deadlines: RefCell<Vec<Moment>>,
 }
 
 impl Processes {
     pub(super) fn new(watchdog: &Rc<Watchdog>, kill_at: Moment) -> Self {
-        let deadlines = RefCell::new([(kill_at, 1)].into());
-        Self { watchdog: Rc::downgrade(watchdog), deadlines, kill_at: Cell::new(kill_at) }
+        Self { watchdog: Rc::downgrade(watchdog), deadlines: RefCell::new(vec![kill_at]) }
     }
 
     /// Signals the command's own group. SIGKILL reaches the others, too.
@@ -54,14 +50,12 @@ impl Processes {
     /// Adds, moves or removes the deadline of one lease.
     pub(super) fn move_deadline(&self, from: Option<Moment>, to: Option<Moment>) {
         let mut deadlines = self.deadlines.borrow_mut();
-        if let Some(to) = to {
-            *deadlines.entry(to).or_default() += 1;
+        let before = deadlines.iter().min().copied();
+        if let Some(index) = deadlines.iter().position(|moment| Some(*moment) == from) {
+            deadlines.swap_remove(index);
         }
-        if let Some((from, count @ 2..)) = from.and_then(|from| deadlines.remove_entry(&from)) {
-            deadlines.insert(from, count - 1);
-        }
-        let first = deadlines.keys().next().copied().unwrap_or(Moment::FAR);
-        if self.kill_at.replace(first) != first {
+        deadlines.extend(to);
+        if let Some(&first) = deadlines.iter().min().filter(|first| Some(**first) != before) {
             self.order(&Order::KillAt(SharedMoment::from_local(first).0));
         }
     }

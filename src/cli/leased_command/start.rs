@@ -20,7 +20,7 @@ pub(super) async fn spawn(watchdog: &Watchdog, mut launch: Launch, kill_at: Mome
     let start = async |launch: &Launch| {
         watchdog.launch(launch, kill_at)?;
         watchdog.changed().await;
-        watchdog.status().started()
+        watchdog.started()
     };
     let started = start(&launch).await;
     if let Err(error) = &started

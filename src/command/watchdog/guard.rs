@@ -10,7 +10,7 @@ use majorityd_runtime::system::{self, SharedMoment, timer_length};
 use nix::unistd::{getpgid, getppid, getsid};
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
-use rustix::net::RecvFlags;
+use rustix::net::{RecvFlags, SendFlags};
 use rustix::process::{Pid, Signal, WaitOptions, getpid, test_kill_process_group};
 
 use super::launch::Start;
@@ -26,16 +26,14 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// After the end of `majorityd`, a process that we may not kill has this long to end by itself.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(1);
 
+#[derive(Default)]
 struct Guard {
-    /// The process `majorityd`, and its group.
-    origin: nix::unistd::Pid,
-    origin_group: Option<i32>,
     has_tree: bool,
     /// Descendants in other sessions are left alone. `None` stands for all sessions.
     sessions: Option<BTreeSet<i32>>,
     status: Status,
     /// The last status that was sent.
-    reported: Option<Status>,
+    reported: Status,
     kill_at: Moment,
     is_winding_down: bool,
     /// The other groups that have got SIGTERM.
@@ -51,25 +49,20 @@ pub fn run() -> io::Result<()> {
     let signals = BlockedSignals::open()?;
     let socket = io::stdin();
     let clock = system::clock();
-    let mut guard = Guard {
-        origin: getppid(),
-        origin_group: getpgid(Some(getppid())).ok().map(nix::unistd::Pid::as_raw),
-        has_tree: tree::is_readable(),
-        sessions: None,
-        status: Status::default(),
-        reported: Some(Status::default()),
-        kill_at: Moment::FAR,
-        is_winding_down: false,
-        terminated: BTreeSet::new(),
-    };
+    let origin = getppid();
+    let mut guard = Guard { has_tree: tree::is_readable(), ..Guard::default() };
     loop {
         match messages::receive(&socket, RecvFlags::DONTWAIT) {
             Ok((order, streams)) => guard.follow(order, &streams, clock.now()),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                signals.take_all(|signal, sender| guard.pass_to_origin(signal, sender));
+                // `kill $PPID` is meant for `majorityd`. Others, such as systemd, signal that one themselves.
+                for (signal, sender) in signals.take_all() {
+                    if guard.is_in_group(sender) && getppid() == origin {
+                        let _ = nix::sys::signal::kill(origin, signal);
+                    }
+                }
                 guard.advance(clock.now());
-                let events =
-                    if guard.report(&socket) { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
+                let events = if guard.report() { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
                 signals.wait(Some(PollFd::new(&socket, events)), guard.pause(clock.now()));
             }
             Err(_) => break,
@@ -77,18 +70,12 @@ pub fn run() -> io::Result<()> {
     }
     let give_up = clock.now() + GIVE_UP_AFTER;
     guard.status.is_killing = true;
-    guard.advance(clock.now());
-    while guard.status.remains == Remains::Work {
-        let denied = &guard.status.denied;
-        if !denied.is_empty() && clock.now() >= give_up {
-            return writeln!(
-                io::stderr(),
-                "majorityd: no permission to kill {denied}; the command still runs"
-            );
+    while guard.advance(clock.now()) == Remains::Work {
+        if !guard.status.denied.is_empty() && clock.now() >= give_up {
+            return writeln!(io::stderr(), "majorityd: {}", tree::complaint(&guard.status.denied));
         }
         signals.wait(None, Some(LOOK_INTERVAL));
-        signals.take_all(|_, _| ());
-        guard.advance(clock.now());
+        signals.take_all();
     }
     Ok(())
 }
@@ -120,19 +107,16 @@ impl Guard {
             Ok(command) => Status { command, group_runs: true, remains: Remains::Work, ..Status::default() },
             Err(error) => Status { start_error: Some(error as i32), ..Status::default() },
         };
-        self.reported = None;
-        self.report(&io::stdin());
+        self.reported = Status::default();
+        self.report();
     }
 
     fn signal(&mut self, signal: Signal) {
-        if signal == Signal::KILL {
-            self.status.is_killing = true;
-            return;
-        }
+        self.status.is_killing |= signal == Signal::KILL;
+        self.signal_group(signal);
         if is_stop(signal) {
             self.status.denied = tree::denied(&self.descendants());
         }
-        self.signal_group(signal);
     }
 
     /// After its end, a stranger may get the group's number.
@@ -142,18 +126,19 @@ impl Guard {
         }
     }
 
-    /// `kill $PPID` in a command is meant for `majorityd`. Other senders, such as systemd, signal that one themselves.
-    fn pass_to_origin(&self, signal: nix::sys::signal::Signal, sender: nix::unistd::Pid) {
-        let is_command = |id: nix::unistd::Pid| id.as_raw() == self.status.command;
-        if (is_command(sender) || getpgid(Some(sender)).is_ok_and(is_command)) && getppid() == self.origin {
-            let _ = nix::sys::signal::kill(self.origin, signal);
-        }
+    /// A command that has just ended has no group any more.
+    fn is_in_group(&self, process: nix::unistd::Pid) -> bool {
+        getpgid(Some(process)).unwrap_or(process).as_raw() == self.status.command
     }
 
-    fn advance(&mut self, now: Moment) {
-        if self.status.remains != Remains::Work {
-            return;
+    fn advance(&mut self, now: Moment) -> Remains {
+        if self.status.remains == Remains::Work {
+            self.look(now);
         }
+        self.status.remains
+    }
+
+    fn look(&mut self, now: Moment) {
         self.status.is_killing |= now >= self.kill_at;
         if self.status.is_killing {
             self.signal_group(Signal::KILL);
@@ -170,7 +155,7 @@ impl Guard {
         } else if has_ended && processes.is_empty() && (self.sessions.is_some() || !self.has_tree) {
             self.status.remains = Remains::Strangers;
         } else if self.status.is_killing {
-            self.status.denied = tree::kill(&processes, self.origin_group);
+            self.status.denied = tree::kill(&processes);
         } else if self.is_winding_down && !self.status.group_runs {
             let with_parents =
                 processes.iter().filter(|it| it.parent_group.is_some_and(|group| group != it.group));
@@ -186,7 +171,7 @@ impl Guard {
                     if child.as_raw_pid() == self.status.command && self.status.exit.is_none() =>
                 {
                     self.status.stopped_by = change.stopping_signal();
-                    self.status.exit = Some(change.as_raw()).filter(|_| !change.stopped());
+                    self.status.exit = (!change.stopped()).then_some(change.as_raw());
                 }
                 Ok(Some((_, change))) if self.status.is_killing && change.signaled() => {
                     self.status.cut_short_by = Some(Signal::KILL.as_raw());
@@ -217,21 +202,21 @@ impl Guard {
             processes.iter().filter(|it| it.group != self.status.command && !wait.contains(&it.group))
         {
             if self.terminated.insert(process.group) {
-                process.signal(Signal::TERM, self.origin_group);
-                process.signal(Signal::CONT, self.origin_group);
+                process.signal(Signal::TERM);
+                process.signal(Signal::CONT);
                 self.status.cut_short_by = Some(Signal::TERM.as_raw());
             }
         }
     }
 
     /// Returns false if the socket is full.
-    fn report(&mut self, socket: &io::Stdin) -> bool {
-        if self.reported.as_ref() != Some(&self.status) {
-            if messages::send(socket, &self.status, &[], false).is_err() {
+    fn report(&mut self) -> bool {
+        if self.reported != self.status {
+            if messages::send(io::stdin(), &self.status, &[], SendFlags::DONTWAIT).is_err() {
                 return false;
             }
             self.status.stopped_by = None;
-            self.reported = Some(self.status.clone());
+            self.reported = self.status.clone();
         }
         true
     }

@@ -1,19 +1,14 @@
 //! What the socket of a watchdog carries: orders down, and the status of the command up.
 
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice, IoSliceMut, Read as _, Write as _};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use rustix::io::retry_on_intr;
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-    SendFlags,
-};
-use rustix::process::Pid;
+use rustix::net::{self, RecvAncillaryMessage, RecvFlags, SendAncillaryMessage, SendFlags};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-use super::launch::Start;
+use socket2::SockRef;
 
 const STREAMS_BYTES: usize = rustix::cmsg_space!(ScmRights(3));
 
@@ -21,7 +16,7 @@ const STREAMS_BYTES: usize = rustix::cmsg_space!(ScmRights(3));
 #[derive(Serialize, Deserialize)]
 pub enum Order {
     /// Comes with the command's three standard streams.
-    Start(Start),
+    Start(super::launch::Start),
     /// Kill all descendants at this [`SharedMoment`](majorityd_runtime::system::SharedMoment).
     KillAt([u64; 2]),
     /// Signal the command's own group. SIGKILL reaches all descendants.
@@ -70,63 +65,35 @@ pub enum Remains {
     Nothing,
 }
 
-impl Status {
-    /// The id of the command, and of its group.
-    ///
-    /// # Errors
-    /// Why it has not started. `ETIME` if the time to kill it came first.
-    pub fn started(&self) -> io::Result<Pid> {
-        let error = || {
-            self.start_error.map_or(io::Error::other("its parent was killed"), io::Error::from_raw_os_error)
-        };
-        Pid::from_raw(self.command).ok_or_else(error)
-    }
-}
-
 /// Sends a message after its length. The kernel does not divide one that is as short as a status.
 pub(super) fn send(
     socket: impl AsFd,
     message: &impl Serialize,
     streams: &[BorrowedFd<'_>],
-    may_wait: bool,
+    flags: SendFlags,
 ) -> io::Result<()> {
     let body = rmp_serde::to_vec(message).map_err(io::Error::other)?;
     let bytes = [&body.len().to_ne_bytes()[..], &body].concat();
     let mut space = [MaybeUninit::uninit(); STREAMS_BYTES];
-    let mut control = SendAncillaryBuffer::new(&mut space);
+    let mut control = net::SendAncillaryBuffer::new(&mut space);
     if !streams.is_empty() {
         control.push(SendAncillaryMessage::ScmRights(streams));
     }
-    let flags = if may_wait { SendFlags::empty() } else { SendFlags::DONTWAIT };
-    let mut sent =
-        retry_on_intr(|| rustix::net::sendmsg(&socket, &[IoSlice::new(&bytes)], &mut control, flags))?;
-    while sent < bytes.len() {
-        sent += retry_on_intr(|| rustix::io::write(&socket, &bytes[sent..]))?;
-    }
-    Ok(())
+    let sent = retry_on_intr(|| net::sendmsg(&socket, &[IoSlice::new(&bytes)], &mut control, flags))?;
+    (&*SockRef::from(&socket)).write_all(&bytes[sent..])
 }
 
 pub(super) fn receive<T: DeserializeOwned>(
-    socket: impl AsFd,
+    from: impl AsFd,
     flags: RecvFlags,
 ) -> io::Result<(T, Vec<OwnedFd>)> {
+    // After the end of the stream, the length stays zero, and no message can be decoded.
     let mut length = [0; size_of::<usize>()];
     let mut space = [MaybeUninit::uninit(); STREAMS_BYTES];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    let head = retry_on_intr(|| {
-        rustix::net::recvmsg(&socket, &mut [IoSliceMut::new(&mut length)], &mut control, flags)
-    })?;
-    if head.bytes < length.len() {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
+    let mut control = net::RecvAncillaryBuffer::new(&mut space);
+    retry_on_intr(|| net::recvmsg(&from, &mut [IoSliceMut::new(&mut length)], &mut control, flags))?;
     let mut body = vec![0; usize::from_ne_bytes(length)];
-    let mut read = 0;
-    while read < body.len() {
-        match retry_on_intr(|| rustix::io::read(&socket, &mut body[read..]))? {
-            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            count => read += count,
-        }
-    }
+    (&*SockRef::from(&from)).read_exact(&mut body)?;
     let streams = match control.drain().next() {
         Some(RecvAncillaryMessage::ScmRights(streams)) => streams.collect(),
         _ => Vec::new(),

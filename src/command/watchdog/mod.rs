@@ -25,7 +25,7 @@ use std::process::{Child, Command, Stdio};
 
 use majorityd_runtime::Moment;
 use nix::sys::signal::{SigSet, SigmaskHow};
-use rustix::net::RecvFlags;
+use rustix::net::{RecvFlags, SendFlags};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::Interest;
 use tokio::net::UnixStream;
@@ -34,6 +34,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub use self::guard::run;
 pub use self::launch::{INHERITED, Inherited, Launch};
 pub use self::messages::{Order, Remains, Status};
+pub use self::tree::complaint;
 use crate::message::say;
 use crate::{os, reaper};
 
@@ -82,7 +83,7 @@ impl Watchdog {
         Ok(Self { process, socket, status: RefCell::default() })
     }
 
-    /// Orders the start of a command. The next status has the [result](Status::started).
+    /// Orders the start of a command. The next status has the [result](Self::started).
     ///
     /// # Errors
     /// Nothing was started.
@@ -94,15 +95,26 @@ impl Watchdog {
             launch.stderr.as_ref().map_or(stderr.as_fd(), OwnedFd::as_fd),
         ];
         self.wake();
-        messages::send(&self.socket, &Order::Start(launch.prepare(kill_at)?), &streams, true)?;
+        messages::send(&self.socket, &Order::Start(launch.prepare(kill_at)?), &streams, SendFlags::empty())?;
         self.status.replace(Status { remains: Remains::Work, ..Status::default() });
         Ok(())
+    }
+
+    /// The id of the command, and of its group.
+    ///
+    /// # Errors
+    /// Why it has not started. `ETIME` if the time to kill it came first.
+    pub fn started(&self) -> io::Result<Pid> {
+        let status = self.status();
+        let error = status.start_error.map(io::Error::from_raw_os_error);
+        Pid::from_raw(status.command)
+            .ok_or_else(|| error.unwrap_or(io::Error::other("its parent was killed")))
     }
 
     /// If the watchdog has died, the next status says so.
     pub fn order(&self, order: &Order) {
         self.wake();
-        let _ = messages::send(&self.socket, order, &[], true);
+        let _ = messages::send(&self.socket, order, &[], SendFlags::empty());
     }
 
     /// `None` if it was killed while it had no command.
@@ -154,9 +166,9 @@ impl Watchdog {
         if let Some(command) = Pid::from_raw(last.command).filter(|_| last.group_runs) {
             let mut processes = vec![tree::Process::leader(command)];
             processes.extend(tree::descendants(command));
-            let denied = tree::kill(&processes, None);
+            let denied = tree::kill(&processes);
             if !denied.is_empty() {
-                say(format!("no permission to kill {denied}; the command still runs"));
+                say(complaint(&denied));
             }
         }
         let killed = Some(Signal::KILL.as_raw());

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use nix::unistd::{getpgid, getpgrp, getsid};
+use nix::unistd::{getpgid, getppid, getsid};
 use procfs_core::FromRead as _;
 use procfs_core::process::Stat;
 use rustix::io::Errno;
@@ -44,8 +44,9 @@ impl Process {
     }
 
     /// Signals its group, which also reaches a child that is just being forked. But it may have joined one of ours.
-    pub fn signal(&self, signal: Signal, our_group: Option<i32>) {
-        let is_ours = self.group <= 1 || self.group == getpgrp().as_raw() || Some(self.group) == our_group;
+    pub fn signal(&self, signal: Signal) {
+        let ours = [None, Some(getppid())].map(|id| getpgid(id).map(nix::unistd::Pid::as_raw));
+        let is_ours = self.group <= 1 || ours.contains(&Ok(self.group));
         let _ = match Pid::from_raw(self.group).filter(|_| !is_ours) {
             Some(group) => kill_process_group(group, signal),
             None => kill_process(self.id, signal),
@@ -81,11 +82,11 @@ fn children(parent: Pid, group: Option<i32>) -> Vec<Process> {
 }
 
 /// Returns the names of those that it may not kill.
-pub(super) fn kill(processes: &[Process], our_group: Option<i32>) -> String {
+pub(super) fn kill(processes: &[Process]) -> String {
     let mut groups = BTreeSet::new();
     for process in processes {
         if groups.insert(process.group) {
-            process.signal(Signal::KILL, our_group);
+            process.signal(Signal::KILL);
         }
         let _ = kill_process(process.id, Signal::KILL);
     }
@@ -99,4 +100,9 @@ pub(super) fn denied(processes: &[Process]) -> String {
     let name =
         |id| stat(id).map_or(format!("process {id}"), |stat| format!("process {id} ({:?})", stat.comm));
     Vec::from_iter(denied.take(NAMES_MAX).map(name)).join(", ")
+}
+
+/// Says that the processes with these names have outlived their lease.
+pub fn complaint(denied: &str) -> String {
+    format!("the command still runs: no permission to kill {denied}")
 }

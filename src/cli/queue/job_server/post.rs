@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use majorityd_command::message::say;
-use majorityd_command::watchdog::Order;
+use majorityd_command::watchdog::{Order, complaint};
 use rustix::process::Signal;
 use tokio::sync::watch;
 
@@ -65,9 +65,7 @@ impl Post<'_> {
                 if signal == Signal::TERM {
                     run.processes.order(&Order::TerminateOthers);
                 } else if let Some(denied) = run.processes.denied() {
-                    say(format!(
-                        "the lease of {id:?} ends, but the server still runs: no permission to kill {denied}"
-                    ));
+                    say(format!("the lease of {id:?} ends, but {}", complaint(&denied)));
                 }
             }
         };

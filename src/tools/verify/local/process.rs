@@ -51,13 +51,13 @@ impl Process {
         let watchdog = Watchdog::start(Some(&self.folder)).map_err(failed)?;
         watchdog.launch(&launch, Moment::FAR).map_err(failed)?;
         watchdog.receive(RecvFlags::empty()).map_err(failed)?;
-        watchdog.status().started().map_err(failed)?;
+        watchdog.started().map_err(failed)?;
         self.watchdog = Some(watchdog);
         Ok(())
     }
 
     pub fn id(&self) -> Option<i32> {
-        Some(self.watchdog.as_ref()?.status().started().ok()?.as_raw_pid())
+        Some(self.watchdog.as_ref()?.started().ok()?.as_raw_pid())
     }
 
     /// Also signals its own children, such as the one that rewrites a server's file.

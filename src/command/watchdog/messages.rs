@@ -29,7 +29,7 @@ pub enum Order {
     SpareNewSessions,
 }
 
-/// What the watchdog knows of its command. Each status replaces the last, so the watchdog never waits for a reader.
+/// The state of a command. Each status replaces the last, so the watchdog never waits for a reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// The id of the command, and of its group. Zero if it has not started.
@@ -41,7 +41,7 @@ pub struct Status {
     pub(super) stopped_by: Option<i32>,
     /// A process of the command's own group has not ended.
     pub group_runs: bool,
-    /// What is left of the command.
+    /// Whether the command still needs its lease.
     pub remains: Remains,
     /// The watchdog has sent SIGKILL to all descendants, and does so until none is left.
     pub is_killing: bool,
@@ -53,7 +53,7 @@ pub struct Status {
     pub denied: String,
 }
 
-/// What is left of a command.
+/// The processes that a command still has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Remains {
     /// Processes that need the lease.

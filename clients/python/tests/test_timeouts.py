@@ -89,6 +89,7 @@ HANGS: dict[str, Callable[[majorityd.Client], object]] = {
     "computes": lambda _: sum(range(100)),
     "sleeps": lambda _: time.sleep(0.01),
     "waits": lambda _: threading.Event().wait(0.01),
+    "joins": lambda _: threading.main_thread().join(0.01),
     "logs": lambda _: logging.getLogger("job").warning("still here"),
     "calls": lambda client: client.kv.get("key"),
     "watches": lambda client: list(client.kv.watch("unchanged")),

@@ -36,7 +36,7 @@ use std::time::Duration;
 use majorityd_command::exit_code::EXIT_FAILURE;
 use majorityd_command::message::{flush, say};
 use majorityd_command::signals::{Requests, Signals, is_request_to_end, is_stop, signal_code};
-use majorityd_command::watchdog::{Launch, Order, Remains, Watchdog, complaint};
+use majorityd_command::watchdog::{Launch, Order, Remains, Watchdog};
 use rustix::process::{Pid, Signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -84,7 +84,7 @@ pub struct LeasedCommand {
     stage: Stage,
     /// When this process learned that the watchdog kills all descendants.
     killed_at: Option<Moment>,
-    has_named_denied: bool,
+    has_named_obstacle: bool,
     /// Exit code 0 says that work is done.
     reports_work: bool,
 }
@@ -182,7 +182,7 @@ impl LeasedCommand {
             key_for_job: None,
             stage: Stage::Command,
             killed_at: None,
-            has_named_denied: false,
+            has_named_obstacle: false,
             reports_work: true,
         })
     }
@@ -260,8 +260,8 @@ impl LeasedCommand {
             // A script has reported success, but its work was cut short.
             Some(exit) if exit.success() => End::Exited(cut_short_by.map_or(exit, ExitStatus::from_raw)),
             Some(exit) => End::Exited(exit),
-            None if status.remains == Remains::Work && !status.denied.is_empty() => {
-                say(format!("{subject} is lost, but {}", complaint(&status.denied)));
+            None if status.remains == Remains::Work && !status.obstacle.is_empty() => {
+                say(format!("{subject} is lost, but the command still runs: {}", status.obstacle));
                 End::Abandoned
             }
             None => End::LeaseLost,
@@ -282,8 +282,8 @@ impl LeasedCommand {
     /// Whether it is of no use to wait for processes that have outlived SIGKILL. Until then, they keep the lease.
     fn gives_up(&mut self, lease: &LeaseState, now: Moment) -> bool {
         let status = self.watchdog.status();
-        if !status.denied.is_empty() && !std::mem::replace(&mut self.has_named_denied, true) {
-            say(format!("no permission to signal {}; waiting for the end of the command", status.denied));
+        if !status.obstacle.is_empty() && !std::mem::replace(&mut self.has_named_obstacle, true) {
+            say(format!("{}; waiting for the end of the command", status.obstacle));
         }
         status.is_killing && now >= *self.killed_at.get_or_insert(now) + KILL_WAIT && !lease.is_valid(now)
     }
@@ -409,6 +409,8 @@ impl LeasedCommand {
                 }
             }
             Some(Signal::TSTP) => self.suspend(lease, subject),
+            // su, dumb-init and `majorityd` answer Ctrl-Z with this signal to themselves.
+            Some(Signal::STOP) if self.terminal.is_some() => self.suspend(lease, subject),
             _ if matches!(self.pause, Pause::NeedsTerminal | Pause::Resuming) => drop(self.resume()),
             _ => {}
         }

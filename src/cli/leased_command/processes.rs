@@ -42,9 +42,9 @@ impl Processes {
         self.watchdog.upgrade().is_some_and(|watchdog| watchdog.status().is_sparing)
     }
 
-    /// Names those that this process may not signal.
-    pub fn denied(&self) -> Option<String> {
-        Some(self.watchdog.upgrade()?.status().denied.clone()).filter(|names| !names.is_empty())
+    /// Why some of them can't be ended.
+    pub fn obstacle(&self) -> Option<String> {
+        Some(self.watchdog.upgrade()?.status().obstacle.clone()).filter(|text| !text.is_empty())
     }
 
     /// Adds, moves or removes the deadline of one lease.

@@ -3,23 +3,32 @@
 use std::ffi::OsStr;
 use std::io::{self, Read as _};
 use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
 
+use futures::future::{Either, select};
 use majorityd_command::watchdog::{Launch, Watchdog};
 use rustix::io::Errno;
 use rustix::process::Pid;
 use which::which;
 
-use crate::runtime::Moment;
+use crate::runtime::{Moment, system};
 
 /// The beginning of a file that shows what it is. Linux looks at as many bytes.
 const HEAD_BYTES: u64 = 256;
+const WAKE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts a program, and returns its process group. Like a shell, runs a script without a `#!` line
 /// with `sh`.
 pub(super) async fn spawn(watchdog: &Watchdog, mut launch: Launch, kill_at: Moment) -> io::Result<Pid> {
     let start = async |launch: &Launch| {
         watchdog.launch(launch, kill_at)?;
-        watchdog.changed().await;
+        // A watchdog that was stopped would never answer.
+        while let Either::Right(_) =
+            select(pin!(watchdog.changed()), system::runtime().sleep(WAKE_INTERVAL)).await
+        {
+            watchdog.wake();
+        }
         watchdog.started()
     };
     let started = start(&launch).await;

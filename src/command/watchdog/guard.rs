@@ -23,6 +23,8 @@ use crate::signals::{is_stop, send_signal};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// No signal tells of the end of a grandchild.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// A helper of a job often ends by itself just after it, when its input closes. SIGTERM would make that job look unfinished.
+const ORPHAN_GRACE: Duration = Duration::from_millis(250);
 /// After the end of `majorityd`, a process that we may not kill has this long to end by itself.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(1);
 
@@ -35,7 +37,8 @@ struct Guard {
     /// The last status that was sent.
     reported: Status,
     kill_at: Moment,
-    is_winding_down: bool,
+    /// When the other groups get SIGTERM, after [`Order::WindDown`].
+    terminate_at: Option<Moment>,
     /// The other groups that have got SIGTERM.
     terminated: BTreeSet<i32>,
 }
@@ -57,7 +60,7 @@ pub fn run() -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 // `kill $PPID` is meant for `majorityd`. Others, such as systemd, signal that one themselves.
                 for (signal, sender) in signals.take_all() {
-                    if guard.is_in_group(sender) && getppid() == origin {
+                    if sender != origin && guard.may_be_descendant(sender) && getppid() == origin {
                         let _ = nix::sys::signal::kill(origin, signal);
                     }
                 }
@@ -71,8 +74,8 @@ pub fn run() -> io::Result<()> {
     let give_up = clock.now() + GIVE_UP_AFTER;
     guard.status.is_killing = true;
     while guard.advance(clock.now()) == Remains::Work {
-        if !guard.status.denied.is_empty() && clock.now() >= give_up {
-            return writeln!(io::stderr(), "majorityd: {}", tree::complaint(&guard.status.denied));
+        if !guard.status.obstacle.is_empty() && clock.now() >= give_up {
+            return writeln!(io::stderr(), "majorityd: the command still runs: {}", guard.status.obstacle);
         }
         signals.wait(None, Some(LOOK_INTERVAL));
         signals.take_all();
@@ -95,13 +98,13 @@ impl Guard {
                 Signal::from_named_raw(signal).into_iter().for_each(|it| self.signal(it))
             }
             Order::TerminateOthers => self.terminate(&self.descendants(), &BTreeSet::new()),
-            Order::WindDown => self.is_winding_down = true,
+            Order::WindDown => self.terminate_at = Some(now + ORPHAN_GRACE),
         }
     }
 
     fn start(&mut self, start: &Start, streams: &[OwnedFd], now: Moment) {
         self.kill_at = SharedMoment(start.kill_at).to_local();
-        self.is_winding_down = false;
+        self.terminate_at = None;
         self.terminated.clear();
         self.status = match if now < self.kill_at { start.spawn(streams) } else { Err(nix::Error::ETIME) } {
             Ok(command) => Status { command, group_runs: true, remains: Remains::Work, ..Status::default() },
@@ -115,7 +118,7 @@ impl Guard {
         self.status.is_killing |= signal == Signal::KILL;
         self.signal_group(signal);
         if is_stop(signal) {
-            self.status.denied = tree::denied(&self.descendants());
+            self.status.obstacle = tree::denied(&self.descendants());
         }
     }
 
@@ -126,9 +129,11 @@ impl Guard {
         }
     }
 
-    /// A command that has just ended has no group any more.
-    fn is_in_group(&self, process: nix::unistd::Pid) -> bool {
-        getpgid(Some(process)).unwrap_or(process).as_raw() == self.status.command
+    /// The program `kill` may have ended by now.
+    fn may_be_descendant(&self, process: nix::unistd::Pid) -> bool {
+        let groups =
+            Vec::from_iter(self.descendants().iter().map(|it| it.group).chain([self.status.command]));
+        getpgid(Some(process)).ok().is_none_or(|group| groups.contains(&group.as_raw()))
     }
 
     fn advance(&mut self, now: Moment) -> Remains {
@@ -152,11 +157,15 @@ impl Guard {
         self.status.group_runs = !has_ended || processes.iter().any(|it| it.group == self.status.command);
         if !has_children && processes.is_empty() {
             self.status.remains = Remains::Nothing;
-        } else if has_ended && processes.is_empty() && (self.sessions.is_some() || !self.has_tree) {
+        } else if has_ended && processes.is_empty() && self.sessions.is_some() {
             self.status.remains = Remains::Strangers;
+        } else if self.status.is_killing && processes.is_empty() && !self.has_tree {
+            self.status.obstacle = "/proc does not list its descendants".to_owned();
         } else if self.status.is_killing {
-            self.status.denied = tree::kill(&processes);
-        } else if self.is_winding_down && !self.status.group_runs {
+            self.status.obstacle = tree::kill(&processes);
+        } else if self.status.group_runs {
+            self.terminate_at = self.terminate_at.and(Some(now + ORPHAN_GRACE));
+        } else if self.terminate_at.is_some_and(|moment| now >= moment) {
             let with_parents =
                 processes.iter().filter(|it| it.parent_group.is_some_and(|group| group != it.group));
             self.terminate(&processes, &with_parents.map(|it| it.group).collect());

@@ -49,8 +49,8 @@ pub struct Status {
     pub cut_short_by: Option<i32>,
     /// It follows [`Order::SpareNewSessions`].
     pub is_sparing: bool,
-    /// Names the descendants that it may not signal. Empty if it has met none.
-    pub denied: String,
+    /// Why it can't end some descendants, such as `no permission to signal process 81 ("sudo")`. Usually empty.
+    pub obstacle: String,
 }
 
 /// The processes that a command still has.

@@ -34,7 +34,6 @@ use tokio::signal::unix::{SignalKind, signal};
 pub use self::guard::run;
 pub use self::launch::{INHERITED, Inherited, Launch};
 pub use self::messages::{Order, Remains, Status};
-pub use self::tree::complaint;
 use crate::message::say;
 use crate::{os, reaper};
 
@@ -107,8 +106,7 @@ impl Watchdog {
     pub fn started(&self) -> io::Result<Pid> {
         let status = self.status();
         let error = status.start_error.map(io::Error::from_raw_os_error);
-        Pid::from_raw(status.command)
-            .ok_or_else(|| error.unwrap_or(io::Error::other("its parent was killed")))
+        Pid::from_raw(status.command).ok_or_else(|| error.unwrap_or(io::Error::other("its parent has ended")))
     }
 
     /// If the watchdog has died, the next status says so.
@@ -122,8 +120,8 @@ impl Watchdog {
         matches!(self.process.try_wait(), Ok(None)).then_some(self)
     }
 
-    /// No process can block SIGSTOP.
-    fn wake(&self) {
+    /// Continues it: no process can block SIGSTOP.
+    pub fn wake(&self) {
         let _ = kill_process(Pid::from_child(&self.process), Signal::CONT);
     }
 
@@ -162,13 +160,13 @@ impl Watchdog {
     /// The watchdog has died, so its orphans can't be found.
     fn kill_without_it(&self) -> Status {
         let last = self.status().clone();
-        say(format!("the command's parent, {WATCHDOG}, was killed; killing the command"));
+        say(format!("the command's parent, {WATCHDOG}, has ended; killing the command"));
         if let Some(command) = Pid::from_raw(last.command).filter(|_| last.group_runs) {
             let mut processes = vec![tree::Process::leader(command)];
             processes.extend(tree::descendants(command));
             let denied = tree::kill(&processes);
             if !denied.is_empty() {
-                say(complaint(&denied));
+                say(format!("the command still runs: {denied}"));
             }
         }
         let killed = Some(Signal::KILL.as_raw());

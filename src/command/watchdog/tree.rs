@@ -81,7 +81,7 @@ fn children(parent: Pid, group: Option<i32>) -> Vec<Process> {
     lists.split_whitespace().filter_map(|number| Process::read(number, group)).collect()
 }
 
-/// Returns the names of those that it may not kill.
+/// Returns what [`denied`] does.
 pub(super) fn kill(processes: &[Process]) -> String {
     let mut groups = BTreeSet::new();
     for process in processes {
@@ -93,16 +93,12 @@ pub(super) fn kill(processes: &[Process]) -> String {
     denied(processes)
 }
 
-/// Names those that this process may not signal, as in `process 81 ("sudo"), process 83 ("backup")`.
+/// Names those that this process may not signal. Empty if there are none.
 pub(super) fn denied(processes: &[Process]) -> String {
     let denied =
         processes.iter().map(|process| process.id).filter(|id| test_kill_process(*id) == Err(Errno::PERM));
     let name =
         |id| stat(id).map_or(format!("process {id}"), |stat| format!("process {id} ({:?})", stat.comm));
-    Vec::from_iter(denied.take(NAMES_MAX).map(name)).join(", ")
-}
-
-/// Says that the processes with these names have outlived their lease.
-pub fn complaint(denied: &str) -> String {
-    format!("the command still runs: no permission to kill {denied}")
+    let names = Vec::from_iter(denied.take(NAMES_MAX).map(name)).join(", ");
+    if names.is_empty() { names } else { format!("no permission to signal {names}") }
 }

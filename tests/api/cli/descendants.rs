@@ -100,6 +100,20 @@ fn item_is_not_done_if_the_worker_has_ended_its_job() {
 }
 
 #[test]
+fn helper_that_ends_with_its_job_does_not_undo_it() {
+    let daemon = daemon();
+    // The helper ends a moment after its input has closed.
+    let script = "trap 'exit 0' TERM; exec 3> >(exec setsid sh -c 'echo $$; read end; exec sleep 0.01'); while :; do sleep 0.05; done";
+    let is_clean = |_| {
+        let (mut child, _, _printed) = start(&mut daemon.command(&["lock", "a", "--", "bash", "-c", script]));
+        signal(&child, Signal::TERM);
+        child.wait().unwrap().success()
+    };
+    // On a busy machine, the helper may sometimes be too slow.
+    assert!((0..5).any(is_clean));
+}
+
+#[test]
 fn jobs_that_finish_together_during_a_stop_are_done() {
     const JOBS: usize = 30;
     let daemon = daemon();

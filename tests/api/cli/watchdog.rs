@@ -127,3 +127,38 @@ fn ctrl_z_does_not_suspend_a_watchdog_that_starts() {
         assert!(child.wait().unwrap().success());
     }
 }
+
+#[test]
+fn signal_to_the_parent_reaches_majorityd() {
+    let daemon = daemon();
+    for kill in ["kill", "env kill", "timeout 120 kill"] {
+        let script = format!("{kill} $PPID; exec sleep 120");
+        let status = daemon.command(&["lock", "a", "--", "sh", "-c", &script]).status().unwrap();
+        assert_eq!(status.code(), Some(143), "{kill}");
+    }
+}
+
+#[test]
+fn job_that_proc_does_not_list_is_not_taken_for_ended() {
+    let hidden = [
+        "unshare",
+        "--mount",
+        "--propagation=private",
+        "sh",
+        "-c",
+        r#"mount -t tmpfs none /proc && exec "$@""#,
+        "sh",
+    ];
+    if !behind(&hidden, &Command::new("true")).output().is_ok_and(|output| output.status.success()) {
+        return harness::skipped("a mount namespace needs root");
+    }
+    let daemon = daemon();
+    let lock = |words: &[&str]| daemon.command(&[&["lock", "a", "--owner=twin", "--"], words].concat());
+    let mut first =
+        behind(&hidden, &lock(&["sh", "-c", "timeout 120 sh -c 'echo $$; exec sleep 120' 2>&-; :"]));
+    let (child, job, _printed) = start(first.stderr(Stdio::piped()));
+    assert!(lock(&["true"]).status().unwrap().success());
+    let (code, _, said) = told(child.wait_with_output().unwrap());
+    kill_process(job, Signal::KILL).unwrap();
+    assert!(code == 76 && said.contains("still runs: /proc does not list"), "{code}: {said}");
+}

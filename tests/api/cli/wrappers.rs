@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
 use harness::in_process::InProcess;
+use harness::terminal::Terminal;
 use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
 
@@ -171,5 +172,20 @@ fn job_that_outlives_its_lease_is_named() {
         assert!(last_word.contains(&format!("process {job} (\"sleep\")")), "{last_word}");
         assert_eq!(child.wait().unwrap().code(), loss.map(|_| 76), "{way:?}");
         kill_process(job, Signal::KILL).unwrap();
+    }
+}
+
+#[test]
+fn ctrl_z_suspends_a_wrapper_that_stops_itself() {
+    let daemon = daemon();
+    for wrapper in ["dumb-init", "$MAJORITYD lock inner --"] {
+        let mut terminal = Terminal::shell(&daemon);
+        let job = "sh -c 'echo up; read x; echo reads; read x; echo said $x'";
+        terminal.type_until(&format!("$MAJORITYD lock a -- {wrapper} {job}\n"), "\nup");
+        terminal.type_until("\n", "reads");
+        terminal.type_until("\x1a", "Stopped");
+        terminal.type_until("fg\n", "lock a");
+        terminal.type_until("hi\n", "said hi");
+        terminal.type_until("", "ready$ ");
     }
 }

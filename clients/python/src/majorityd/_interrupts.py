@@ -15,7 +15,7 @@ from majorityd._loop import is_waiting
 # These modules take locks that the event loop needs, too, and an exception can leave one held. Their functions with
 # these names block inside a `try`, and a job may spend all of its time in them.
 LOCKING_MODULES = ("logging", "threading")
-BLOCKING_FUNCTIONS = ("emit", "flush", "wait")
+BLOCKING_FUNCTIONS = ("emit", "flush", "join", "wait", "_wait_for_tstate_lock")
 
 
 class JobTimeout(BaseException):

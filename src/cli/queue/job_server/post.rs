@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use majorityd_command::message::say;
-use majorityd_command::watchdog::{Order, complaint};
+use majorityd_command::watchdog::Order;
 use rustix::process::Signal;
 use tokio::sync::watch;
 
@@ -64,8 +64,8 @@ impl Post<'_> {
                 run.end_with(signal);
                 if signal == Signal::TERM {
                     run.processes.order(&Order::TerminateOthers);
-                } else if let Some(denied) = run.processes.denied() {
-                    say(format!("the lease of {id:?} ends, but {}", complaint(&denied)));
+                } else if let Some(obstacle) = run.processes.obstacle() {
+                    say(format!("the lease of {id:?} ends, but the server still runs: {obstacle}"));
                 }
             }
         };

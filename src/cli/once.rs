@@ -48,7 +48,7 @@ Exit codes:
   64  invalid command line or argument
   69  no daemon answers, or no quorum of nodes
   75  the servers are too full for the lock or the key
-  76  the lock was lost while COMMAND ran, so COMMAND was ended
+  76  the lock was lost while COMMAND ran; COMMAND was ended, or stderr names what still runs
   126 COMMAND can't be run
   127 COMMAND was not found")]
 pub struct OnceArgs {

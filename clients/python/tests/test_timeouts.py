@@ -355,3 +355,25 @@ work.run()
     assert read_line(process) == "extended" and queue.item("first").state == "leased"
     process.communicate("\n", LIMIT)
     assert_times_out(queue)
+
+
+@pytest.mark.xfail(strict=True, reason="a known fault: the worker does not see threads that a job has started")
+def test_coroutine_keeps_its_item_while_its_thread_runs(daemon: Daemon, queue: majorityd.Queue, name: str) -> None:
+    release = threading.Event()
+
+    async def main() -> None:
+        @majorityd.aio.connect(daemon.address).worker(name, timeout=0.5, ttl=TTL)
+        async def work(item: majorityd.aio.Item) -> None:
+            work.stop()
+            seen.set_result(item)
+            await asyncio.to_thread(release.wait)
+
+        seen = asyncio.Future[majorityd.aio.Item]()
+        running = asyncio.create_task(work.run())
+        try:
+            await asyncio.to_thread(assert_is_kept, queue, await seen)
+        finally:
+            release.set()
+            await running
+
+    asyncio.run(main())

@@ -41,7 +41,7 @@ Exit codes:
   64  invalid command line or argument
   69  no daemon answers, or no quorum of nodes
   75  not acquired: other clients hold the lock, or too many clients wait for it
-  76  the lock was lost while COMMAND ran, so COMMAND was ended
+  76  the lock was lost while COMMAND ran; COMMAND was ended, or stderr names what still runs
   126 COMMAND can't be run
   127 COMMAND was not found"
 )]

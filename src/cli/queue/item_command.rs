@@ -23,7 +23,7 @@ use majorityd_command::watchdog::Launch;
 use rustix::process::Signal;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, broadcast, watch};
 use tonic::{Code, Status};
 
 use super::core::ask;
@@ -50,6 +50,9 @@ const ATTRIBUTE_PREFIX: &str = "MAJORITYD_ATTRIBUTE_";
 
 /// Enough for a long stack trace, and half of what the worker has: a secret at that cut is not blanked.
 const LOGGED_BYTES_MAX: usize = 8 << 10;
+
+/// If more signals come while a command starts, it gets the last ones.
+const KEPT_SIGNALS: usize = 16;
 
 /// As that of `timeout`.
 const EXIT_TIMED_OUT: u8 = 124;
@@ -117,12 +120,14 @@ pub(super) struct Commands {
     /// The client of the worker.
     client: Client,
     running: RefCell<Vec<Rc<Processes>>>,
+    /// Keeps signals for the commands that are starting. They may run before this process knows it.
+    starting: broadcast::Sender<Signal>,
     pub(super) watchdogs: WatchdogPool,
     /// Tells the worker to take no more items.
     pub(super) stop: Notify,
     pub(super) is_stopping: Cell<bool>,
-    /// The last signal that the worker has sent to its commands because it stops.
-    interruption: Cell<Option<Signal>>,
+    /// The worker has signalled its commands because it stops.
+    pub(super) has_interrupted: Cell<bool>,
     /// Some command was started.
     has_run: Cell<bool>,
     /// The exit code if the command can't be run.
@@ -152,10 +157,11 @@ impl Commands {
             watchdogs: WatchdogPool::new(rules.detach),
             rules,
             shares_stderr: concurrency > 1,
-            interruption: Cell::new(None),
+            has_interrupted: Cell::new(false),
             runtime: system::runtime(),
             client,
             running: RefCell::default(),
+            starting: broadcast::Sender::new(KEPT_SIGNALS),
             stop: Notify::new(),
             is_stopping: Cell::new(false),
             has_run: Cell::new(false),
@@ -166,13 +172,11 @@ impl Commands {
 
     /// The number of running commands.
     pub(super) fn running(&self) -> usize {
-        self.running.borrow().len()
+        self.running.borrow().len() + self.starting.receiver_count()
     }
 
     /// The worker's signals reach these processes until `ended` completes.
     pub(super) async fn signalling<T>(&self, processes: Rc<Processes>, ended: impl Future<Output = T>) -> T {
-        // It may have come during their start.
-        self.interruption.get().inspect(|signal| processes.signal(*signal));
         self.running.borrow_mut().push(processes.clone());
         let end = ended.await;
         self.running.borrow_mut().retain(|other| !Rc::ptr_eq(other, &processes));
@@ -201,10 +205,6 @@ impl Commands {
         self.is_stopping.get()
     }
 
-    pub(super) fn has_interrupted(&self) -> bool {
-        self.interruption.get().is_some()
-    }
-
     /// Stops the worker with this exit code.
     pub(super) fn fail(&self, problem: &str, code: u8) {
         say(problem);
@@ -220,13 +220,14 @@ impl Commands {
 
     /// Ends all running commands.
     pub(super) fn interrupt(&self, signal: Signal) {
-        self.interruption.set(Some(signal));
+        self.has_interrupted.set(true);
         self.signal(signal);
     }
 
     /// Sends a signal to all running commands.
     pub(super) fn signal(&self, signal: Signal) {
         self.running.borrow().iter().for_each(|processes| processes.signal(signal));
+        let _ = self.starting.send(signal);
     }
 
     /// Runs the command for one item.
@@ -295,8 +296,9 @@ impl Commands {
         let processes = command.processes();
         let subject = format!("the lease of the item {id:?}");
         let is_over = Cell::new(false);
-        let is_signalled =
-            |has_failed| is_over.get() || self.has_interrupted() || (has_failed && self.is_stopping.get());
+        let is_signalled = |has_failed| {
+            is_over.get() || self.has_interrupted.get() || (has_failed && self.is_stopping.get())
+        };
         let mut ended = pin!(command.wait_for_group(None, &subject, is_signalled).map(|(end, watchdog)| {
             self.watchdogs.keep(watchdog);
             end
@@ -419,6 +421,7 @@ impl Commands {
         then: &ThenFile,
         lease: &watch::Receiver<LeaseState>,
     ) -> io::Result<Started> {
+        let mut missed = self.starting.subscribe();
         let (watchdog, _turn) = self.watchdogs.take().await?;
         let mut launch = Launch::new(&self.words);
         // Remove variables of a lock or a worker that runs this process. They say nothing about
@@ -436,6 +439,9 @@ impl Commands {
         let stderr = self.rules.pipe_stderr(&mut launch)?;
         let command =
             LeasedCommand::start(watchdog, launch, self.runtime.clock.clone(), lease.clone()).await?;
+        while !missed.is_empty() {
+            missed.try_recv().into_iter().for_each(|signal| command.processes().signal(signal));
+        }
         Ok(Started { command, stdin, stderr })
     }
 }

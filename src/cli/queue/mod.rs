@@ -129,12 +129,13 @@ Example:
     /// answer marks the item as done. After any other answer it is delivered again: after Retry-After if
     /// that is set, and never with the header `majorityd-dead: true`. The header `majorityd-reason` says
     /// why, and with `majorityd-without-attempt: true` the item uses no attempt. A 504 without such
-    /// a header is a time-out. To end a handler, the worker restarts the server.
-    /// It exits with 1 if the address is taken, or the server does not get ready.
+    /// a header is a time-out. To end a handler, the worker restarts the server. It exits with 1 if the
+    /// address is taken, or the server does not get ready.
     ///
     /// An item is delivered at least once, so COMMAND may run twice for the same item. If the lease
     /// of an item is lost or can't be extended, the process group of its command gets SIGTERM, and
     /// SIGKILL before the lease expires. On Linux, so do all its descendants, in any group or session.
+    /// If one can't be killed, the worker names it, finishes its other jobs, and exits with 76.
     ///
     /// On SIGINT, SIGTERM, SIGHUP or SIGQUIT, the worker takes no more items, waits for running
     /// commands and exits with 0, or with 75 under --drain. A command that fails meanwhile uses no attempt. A second signal kills the

@@ -87,6 +87,22 @@ fn command_ends_if_its_watchdog_is_killed() {
     wait_for_end(job);
 }
 
+/// A known fault: no process is left that could end the command.
+#[test]
+#[should_panic(expected = "two clients held the lock")]
+fn command_ends_if_majorityd_and_its_watchdog_are_killed() {
+    let daemon = daemon();
+    let script = "echo $$; echo $PPID; exec sleep 120";
+    let (mut child, command, mut printed) =
+        start(&mut daemon.command(&["lock", "a", "--ttl=5s", "--", "sh", "-c", script]));
+    signal(&child, Signal::STOP);
+    kill_process(next_process(&mut printed), Signal::KILL).unwrap();
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert!(daemon.command(&["lock", "a", "--wait=60s", "--", "true"]).status().unwrap().success());
+    assert!(kill_process(command, Signal::KILL).is_err(), "two clients held the lock");
+}
+
 #[test]
 fn stop_reaches_the_command_of_a_frozen_watchdog() {
     let daemon = daemon();

@@ -180,12 +180,16 @@ fn ctrl_z_suspends_a_wrapper_that_stops_itself() {
     let daemon = daemon();
     for wrapper in ["dumb-init", "$MAJORITYD lock inner --"] {
         let mut terminal = Terminal::shell(&daemon);
-        let job = "sh -c 'echo up; read x; echo reads; read x; echo said $x'";
+        let go = tempfile::NamedTempFile::new().unwrap();
+        // dumb-init takes its job out of job control, so a second `read` could take the shell's input.
+        // And a shell can't stop while it waits for the exec of a child that Ctrl-Z has stopped.
+        let wait = format!("while [ -e {} ]; do :; done", go.path().display());
+        let job = format!("sh -c 'echo up; read x; echo reads; {wait}; echo $((6 * 7)) done'");
         terminal.type_until(&format!("$MAJORITYD lock a -- {wrapper} {job}\n"), "\nup");
         terminal.type_until("\n", "reads");
         terminal.type_until("\x1a", "Stopped");
-        terminal.type_until("fg\n", "lock a");
-        terminal.type_until("hi\n", "said hi");
+        drop(go);
+        terminal.type_until("fg\n", "42 done");
         terminal.type_until("", "ready$ ");
     }
 }

@@ -121,7 +121,7 @@ impl Post<'_> {
             _ = lease.wait_for(|lease| lease.loss.is_some()) => return Err(Silence::LeaseEnded),
             timed_out = self.time_limit() => return Err(timed_out),
         };
-        let is_interrupted = run.is_signalled() || commands.has_interrupted();
+        let is_interrupted = run.is_signalled() || commands.has_interrupted.get();
         if answer.as_ref().is_ok_and(|answer| answer.status.is_success() && !answer.has_own_end) {
             commands.runtime.sleep(if commands.is_stopping() { LAG_AFTER_SIGTERM } else { EXIT_LAG }).await;
             if run.has_exited() {

@@ -147,6 +147,10 @@ impl Supervisor<'_> {
         server.keep_exit_status();
         let tail = stderr.and_then(|stderr| StderrTail::start(stderr).ok());
         let last = self.current.replace(Some(run.clone()));
+        // The stop may have come while the server was being started.
+        if self.commands.is_stopping() {
+            run.retire("the worker stops");
+        }
         // Handlers may run in children of a process that has ended.
         let waits_for_children = |_| {
             run.note_exit();

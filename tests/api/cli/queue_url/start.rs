@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use super::super::commands::behind;
 use super::{SERVER, Stage, expect, server, wait_until};
 
 #[test]
@@ -16,6 +17,18 @@ fn server_that_fails_to_load_costs_no_attempt() {
     let stage = Stage::with(&[("job", "")]);
     expect(stage.worker(&["--start-timeout=3s"], &server("broken")), 1, "--start-timeout");
     assert_eq!(stage.item("job", "READY")["attempts"], 0);
+}
+
+/// The stop races with the watchdog's report of the start, so this takes several rounds.
+#[test]
+fn stop_during_the_start_ends_the_server() {
+    let stage = Stage::with(&[]);
+    for _ in 0..10 {
+        let server = ["sh", "-c", "kill -s STOP $PPID; kill $WORKER; exec sleep 120"];
+        let worker = stage.worker(&["--start-timeout=1h"], &server);
+        let mut worker = behind(&["sh", "-c", r#"WORKER=$$ exec "$@""#, "sh"], &worker);
+        assert!(worker.current_dir(&stage.folder).status().unwrap().success());
+    }
 }
 
 #[test]

@@ -29,10 +29,6 @@ pub(super) fn behind(wrapper: &[&str], inner: &Command) -> Command {
     command
 }
 
-pub(super) fn next_process(printed: &mut Printed) -> Pid {
-    Pid::from_raw(printed.next().unwrap().unwrap().parse().unwrap()).unwrap()
-}
-
 /// Whether the process has ended. It may wait for its parent to read its exit status.
 pub(super) fn has_ended(process: Pid) -> bool {
     let state = Command::new("ps").args(["-o", "state=", "-p", &process.as_raw_pid().to_string()]).output();

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use harness::terminal::Terminal;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::commands::{behind, has_ended, next_process, start, wait_for_end};
+use super::commands::{Printed, behind, has_ended, start, wait_for_end};
 use super::{daemon, json_of, signal};
 
 const JOB: &str = "sh -c 'echo $$; exec sleep 120'";
@@ -14,6 +14,10 @@ const JOB: &str = "sh -c 'echo $$; exec sleep 120'";
 const UNMARK: &str = "env -i prlimit --locks=unlimited";
 /// Only reports SIGTERM.
 const STUBBORN_JOB: &str = r#"sh -c 'trap "echo stopping" TERM; echo $$; while :; do sleep 0.05; done'"#;
+
+pub(super) fn next_process(printed: &mut Printed) -> Pid {
+    Pid::from_raw(printed.next().unwrap().unwrap().parse().unwrap()).unwrap()
+}
 
 #[test]
 fn stop_keeps_the_lock_until_the_wrapped_job_has_ended() {

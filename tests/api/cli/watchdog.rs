@@ -8,7 +8,8 @@ use std::process::{Command, Stdio};
 use harness::in_process::{InProcess, told};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::commands::{behind, has_ended, next_process, start, wait_for_end};
+use super::commands::{behind, has_ended, start, wait_for_end};
+use super::descendants::next_process;
 use super::{daemon, json_of, signal};
 
 fn put(daemon: &InProcess, lines: &str) {

@@ -141,8 +141,8 @@ fn local_run_may_have_five_servers() {
 #[tokio::test]
 async fn processes_of_a_local_run_end_when_it_is_killed() {
     let verify = Verify::start(&["--local", "--faults=pause", "--rate=10"]);
-    // Three servers and three daemons, each with its watchdog.
-    assert_eq!(processes_in(&verify.folder()), 12);
+    // `verify` itself, and three servers and two daemons with their watchdogs.
+    assert_eq!(processes_in(&verify.folder()), 11);
     verify.signal(Signal::KILL);
     eventually("all processes have ended", || (processes_in(&verify.folder()) == 0).then_some(())).await;
 }

@@ -11,6 +11,9 @@
 //! * [`settings`]: the settings of a queue, and their cache.
 //! * `index`: what the nodes' indexes say about a queue.
 //! * `group`: which item of a group has the turn.
+//! * `waiting`: the calls that wait for items, and what this daemon knows of their queues.
+//! * `heads`: unblocks the item that has the turn.
+//! * `limiter`: counts deliveries against the limits of a queue.
 //! * `delivery`: brings items to the calls that wait for them.
 //! * `calls`: [`Queues`], the interface for callers.
 //!
@@ -22,9 +25,12 @@ pub(crate) mod delivery;
 mod error;
 pub(crate) mod exports;
 mod group;
+pub(crate) mod heads;
 mod index;
 pub mod item;
+mod limiter;
 pub mod settings;
+mod waiting;
 
 use std::time::Duration;
 
@@ -39,12 +45,12 @@ use crate::types::token::Token;
 
 pub use calls::largest::LargestQueues;
 pub use calls::queues::Queues;
-pub use delivery::WakeUp;
 pub use error::QueueError;
 pub use group::value::GroupKind;
 pub use item::value::ItemBackup;
 pub use item::{ConsumerName, Trail};
 pub use settings::value::{QueueOptions, QueueOptionsPatch};
+pub use waiting::WakeUp;
 
 pub use cursor::ItemCursor;
 

@@ -8,7 +8,7 @@ use super::Workflows;
 use super::chore::Chore;
 use crate::consensus::register::Sweep;
 use crate::queue::QueueError;
-use crate::queue::delivery::GroupNews;
+use crate::queue::heads::GroupNews;
 use crate::queue::item::split;
 use crate::types::ids::{GroupName, ItemId, QueueName, ScheduleName};
 use crate::types::kind::{KIND_GROUP, KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_QUEUE, KIND_SCHEDULE};

@@ -6,7 +6,7 @@ use futures::future;
 
 use crate::consensus::register::backup::Restored;
 use crate::consensus::register::{Observed, RegisterError, StampKind};
-use crate::queue::delivery::{GroupNews, Reminder};
+use crate::queue::heads::{GroupNews, Reminder};
 use crate::queue::item::{GroupWork, Item, ItemAnswer, ItemChange, ItemValue, name_of};
 use crate::queue::{EffectSet, Ending, ItemBackup, ItemState, ItemView, QueueOptions, Queues};
 use crate::runtime::Moment;

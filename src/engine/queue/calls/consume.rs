@@ -20,7 +20,7 @@ use futures::{FutureExt, StreamExt, select_biased};
 use super::consume_events::{Event, Events};
 use crate::consensus::register::RegisterError;
 use crate::extension;
-use crate::queue::delivery::Wanted;
+use crate::queue::waiting::Wanted;
 use crate::queue::{
     ConsumeCommand, ConsumeEvent, ConsumeRequest, Extended, ItemState, Leased, Nack, QueueError, Queues,
     Reserved, Settled,

@@ -1,7 +1,7 @@
 //! [`follow_up`]: decides what a put into a group has left to do after it has written its first item. Pure.
 
-use crate::queue::delivery::GroupNews;
 use crate::queue::group::GroupTurn;
+use crate::queue::heads::GroupNews;
 use crate::queue::item::{ItemValue, Standing};
 use crate::types::token::Token;
 

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use crate::consensus::Cluster;
 use crate::consensus::register::{Leases, Registers, WriteBudget};
-use crate::queue::delivery::{
-    Dispatchers, GroupHeads, IdleQueues, ItemWaitQueues, Leaser, Limiter, Reminders, Returns, WakeUp,
-};
+use crate::queue::delivery::{Dispatchers, IdleQueues, Leaser, Returns};
 use crate::queue::exports::RunningExports;
 use crate::queue::group::Groups;
+use crate::queue::heads::{GroupHeads, Reminders};
 use crate::queue::index::Index;
 use crate::queue::item::{Items, split};
+use crate::queue::limiter::Limiter;
 use crate::queue::settings::cache::OptionsCache;
+use crate::queue::waiting::{ItemWaitQueues, WakeUp};
 use crate::queue::{QueueError, QueueServiceSettings};
 use crate::runtime::Moment;
 use crate::runtime::shutdown::Shutdown;

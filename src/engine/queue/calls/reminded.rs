@@ -7,7 +7,7 @@ use futures::{FutureExt, future};
 
 use crate::consensus::register::{RegisterError, wait_unless};
 use crate::queue::Queues;
-use crate::queue::delivery::{GroupNews, REMINDERS_MAX, Reminder};
+use crate::queue::heads::{GroupNews, REMINDERS_MAX, Reminder};
 use crate::queue::index::QueueCensus;
 use crate::runtime::Moment;
 use crate::types::ids::{GroupName, QueueName};

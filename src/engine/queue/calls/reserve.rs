@@ -10,7 +10,8 @@ use futures::channel::oneshot;
 use futures::future::{self, Either};
 
 use crate::consensus::register::RegisterError;
-use crate::queue::delivery::{Leasing, Returns, Wanted};
+use crate::queue::delivery::{Leasing, Returns};
+use crate::queue::waiting::Wanted;
 use crate::queue::{QueueError, Queues, ReserveRequest, Reserved};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, LeaseId, QueueName};

@@ -3,18 +3,16 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::wait_queue::ItemWaiter;
 use crate::consensus::Cluster;
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::queue_claim::{ClaimResult, ClaimedItem};
 use crate::node::operation::{ClaimRequest, IdleTerms, ItemOrder, text_to_member};
 use crate::queue::item::Items;
+use crate::queue::waiting::ItemWaiter;
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::QueueName;
 use crate::types::limits;
 
-/// The most items of one claim.
-pub const CLAIM_MAX: usize = 128;
 /// The most bytes of records in one node's answer to a claim. The last record may exceed it.
 const CLAIM_BYTES: usize = limits::LIST_BYTES_MAX - limits::VALUE_BYTES_MAX;
 /// How long a node marks a claimed item for this daemon. Longer than it takes to lease the item.

@@ -13,17 +13,17 @@ use std::time::Duration;
 use event_listener::EventListener;
 use futures::{FutureExt, select_biased};
 
-use super::claim::{CLAIM_MAX, ChosenItem, Claim, MARK_TTL, choose, order_time_ms, place_of, share_of};
+use super::claim::{ChosenItem, Claim, MARK_TTL, choose, order_time_ms, place_of, share_of};
 use super::dispatchers::{Candidates, Dispatchers};
 use super::findings::{Coverage, Findings, NextClaim};
-use super::limiter::CHECK_INTERVAL;
-use super::limiter::keeper::LimitKeeper;
-use super::wait_queue::ItemWaitQueue;
 use crate::consensus::register::queue_claim::ClaimResult;
 use crate::consensus::register::{RegisterError, Subscription, Topic, Turn};
 use crate::node::operation::{IdlePlace, IdleTerms};
 use crate::queue::QueueOptions;
 use crate::queue::item::parse_member;
+use crate::queue::limiter::CHECK_INTERVAL;
+use crate::queue::limiter::keeper::LimitKeeper;
+use crate::queue::waiting::{CLAIM_MAX, ItemWaitQueue};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{NodeIndex, QueueName};
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::claim::ChosenItem;
-use super::limiter::keeper::LimitKeeper;
-use super::wait_queue::{ItemWaitQueue, ItemWaiter};
-use super::{IdleQueues, ItemWaitQueues, Leaser, Leasing, OwnItem};
+use super::{IdleQueues, Leaser, Leasing};
 use crate::consensus::register::Turn;
 use crate::queue::item::Items;
+use crate::queue::limiter::keeper::LimitKeeper;
 use crate::queue::settings::cache::OptionsCache;
+use crate::queue::waiting::{ItemWaitQueue, ItemWaitQueues, ItemWaiter, OwnItem};
 use crate::queue::{QueueOptions, Reserved};
 use crate::runtime::mutant;
 use crate::runtime::shutdown::Shutdown;

@@ -14,10 +14,10 @@ use futures::channel::oneshot;
 
 use super::Dispatchers;
 use super::leasing::reserved;
-use super::wait_queue::ItemWaiter;
 use crate::consensus::register::registers::{ChangeResult, PendingChange};
 use crate::consensus::register::{Committed, Leases, RegisterError};
 use crate::queue::item::{Item, ItemAnswer, NewLease};
+use crate::queue::waiting::ItemWaiter;
 use crate::queue::{NewItem, QueueOptions};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, LeaseId, QueueName};

@@ -9,11 +9,10 @@ use std::time::Duration;
 use futures::{FutureExt, future};
 use parking_lot::Mutex;
 
-use super::ItemWaitQueues;
-use super::wait_queue::{EMPTY_FOR_POLLS, ItemWaitQueue};
 use crate::consensus::register::Leases;
 use crate::node::operation::{Answer, IdlePlace, IdleStanding, IdleTerms, Operation, RegisterKey};
 use crate::queue::item::Items;
+use crate::queue::waiting::{EMPTY_FOR_POLLS, ItemWaitQueue, ItemWaitQueues};
 use crate::runtime::mutant;
 use crate::types::ids::{NodeIndex, QueueName};
 use crate::types::kind::KIND_QUEUE;

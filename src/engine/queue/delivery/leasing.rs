@@ -6,12 +6,15 @@ use std::time::Duration;
 use futures::future;
 
 use super::claim::{ChosenItem, MARK_TTL, order_time_ms};
-use super::limiter::keeper::LimitKeeper;
-use super::{GroupHeads, IdleQueues, ItemWaitQueues, Limiter, Returns};
+use super::{IdleQueues, Returns};
 use crate::consensus::register::queue_claim::ClaimedItem;
 use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::{Leases, RegisterError};
+use crate::queue::heads::GroupHeads;
 use crate::queue::item::{GroupWork, Item, ItemAnswer, ItemChange, Items, name_of, parse_member};
+use crate::queue::limiter::Limiter;
+use crate::queue::limiter::keeper::LimitKeeper;
+use crate::queue::waiting::ItemWaitQueues;
 use crate::queue::{ConsumerName, ItemState, Leased, QueueOptions, Reserved};
 use crate::runtime::shutdown::Shutdown;
 use crate::runtime::{Moment, mutant};

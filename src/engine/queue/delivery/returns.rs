@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::ItemWaitQueues;
 use crate::consensus::register::Leases;
 use crate::queue::item::{ItemChange, Items, name_of};
+use crate::queue::waiting::ItemWaitQueues;
 use crate::runtime::shutdown::Shutdown;
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 

@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use super::alarm::WakeUp;
 use super::dispatchers::Dispatchers;
-use super::wait_queue::ItemWaitQueue;
 use crate::node::operation::IdlePlace;
+use crate::queue::waiting::{ItemWaitQueue, WakeUp};
 use crate::runtime::mutant;
 use crate::types::ids::{NodeIndex, QueueName};
 use crate::types::token::Token;

@@ -19,12 +19,11 @@ use futures::future;
 
 use self::shares::{SHARES_MAX, Share, share_of_lease};
 use self::value::{LimiterChange, LimiterKind, LimiterRoom};
-use super::ItemWaitQueues;
-use super::claim::CLAIM_MAX;
 use crate::consensus::register::{RegisterError, Registers};
 use crate::node::operation::{IdlePlace, QueuePosition};
 use crate::queue::index::{Index, census_request};
 use crate::queue::item::{ItemAnswer, ItemChange, name_of, parse_member, persist, split};
+use crate::queue::waiting::{CLAIM_MAX, ItemWaitQueues};
 use crate::queue::{Leased, QueueOptions};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::QueueName;

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::advance::{Advance, AdvanceStep, GroupNews, GroupProgress};
-use super::{ItemWaitQueues, Reminder, Reminders};
+use super::{Reminder, Reminders};
 use crate::consensus::register::RegisterError;
 use crate::queue::group::{Blocked, Group, GroupTurn, Groups};
 use crate::queue::item::{
     Draft, GroupStep, GroupWork, ItemAnswer, ItemChange, ItemValue, Items, Link, PutItem, Standing, TurnStep,
     name_of, persist,
 };
+use crate::queue::waiting::ItemWaitQueues;
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{GroupName, ItemId, QueueName};
 use crate::types::token::Token;

@@ -1,4 +1,4 @@
-//! [`Advance`]: the steps that give the turn of a group to its first blocked item. Pure; `heads` takes them.
+//! [`Advance`]: the steps that give the turn of a group to its first blocked item. Pure; `group_heads` takes them.
 //!
 //! ```text
 //! Read --> Check --> Pass --> Begin --> Done

@@ -1,5 +1,4 @@
-//! [`ItemWaitQueue`]: the waiters for one queue, in the order in which they came. Plain data: nothing here
-//! sends, sleeps or starts tasks.
+//! [`ItemWaitQueue`]: the waiters for one queue, in the order in which they came.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,6 +16,8 @@ use crate::node::operation::{IdlePlace, ItemOrder};
 use crate::queue::{ConsumerName, Reserved};
 use crate::runtime::{Moment, mutant};
 
+/// The most items of one claim.
+pub const CLAIM_MAX: usize = 128;
 /// For how many poll intervals the queue may be assumed to be empty. Bounded because announcements
 /// from other daemons can get lost.
 pub const EMPTY_FOR_POLLS: u32 = 2;

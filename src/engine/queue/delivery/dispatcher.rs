@@ -119,11 +119,8 @@ impl Dispatcher {
     fn update_subscription(&self, subscription: &mut Option<Subscription>) {
         let now = self.all.items.now();
         let is_needed = self.all.wait_queues.with(&self.queue, |waiting| {
-            waiting.is_subscribed = now < waiting.sharing.listens_until();
-            if subscription.is_some() {
-                waiting.forget_if_deaf();
-            }
-            waiting.is_subscribed
+            waiting.set_subscribed(now < waiting.sharing.listens_until());
+            waiting.hearing().is_subscribed()
         });
         if is_needed != Some(true) {
             *subscription = None;
@@ -138,7 +135,7 @@ impl Dispatcher {
         let all = &self.all;
         let mut woken = woken.fuse();
         let next_reason = |waiting: &mut ItemWaitQueue| {
-            let unsubscribe = waiting.is_subscribed.then(|| waiting.sharing.listens_until());
+            let unsubscribe = waiting.hearing().is_subscribed().then(|| waiting.sharing.listens_until());
             let at = waiting.alarm.at().into_iter().chain(unsubscribe).fold(until, Moment::min);
             (at, waiting.alarm_moved.listen())
         };
@@ -171,12 +168,13 @@ impl Dispatcher {
 
     /// Also ends spare marks, which only this daemon's next claim would end in time.
     fn leave_idle_list(&self) {
+        let now = self.all.items.now();
         let leave = |waiting: &mut ItemWaitQueue| {
             // A daemon that keeps putting claims again soon.
-            let ends_marks = !waiting.is_subscribed && waiting.marks.take_spare(self.all.items.now());
-            let was_listed = std::mem::take(&mut waiting.place) != IdlePlace::Absent;
+            let ends_marks = !waiting.hearing().is_subscribed() && waiting.marks.take_spare(now);
+            let was_listed = waiting.hearing().place() != IdlePlace::Absent;
             if was_listed {
-                waiting.forget_if_deaf();
+                waiting.set_place(IdlePlace::Absent, now);
             }
             (was_listed || ends_marks).then_some(ends_marks)
         };
@@ -260,19 +258,16 @@ impl Dispatcher {
         let began = all.items.now();
         let until = began + self.pause_waiters(wait);
         let entry = |waiting: &mut ItemWaitQueue| {
-            let is_idle = !waiting.waiters.is_empty() && !waiting.is_subscribed;
-            is_idle.then_some((waiting.place, waiting.place_checked))
+            let is_idle = !waiting.waiters.is_empty() && !waiting.hearing().is_subscribed();
+            is_idle.then_some(waiting.hearing())
         };
         let entry = all.wait_queues.with(&self.queue, entry).flatten().filter(|_| !self.limits.holds_share());
-        let Some((before, checked)) = entry else { return Next::Sleep(until.since(began)) };
+        let Some(hearing) = entry else { return Next::Sleep(until.since(began)) };
+        let before = hearing.place();
         let mut place = before;
-        if before == IdlePlace::Absent || began.since(checked) >= all.poll_interval / 2 {
+        if !hearing.is_listed_after(began - all.poll_interval / 2) {
             place = all.idle_queues.enter(&self.queue).await;
-            all.wait_queues.with(&self.queue, |waiting| {
-                waiting.place = place;
-                waiting.place_checked = began;
-                waiting.forget_if_deaf();
-            });
+            all.wait_queues.with(&self.queue, |waiting| waiting.set_place(place, began));
         }
         match (before, place) {
             // A permit may have become free before the daemon was in the list.
@@ -322,7 +317,7 @@ impl Dispatcher {
             return Err(Next::Sleep(until.since(now)));
         }
         let before = waiting.begin_claim(now, unix_ms);
-        let is_idle = waiting.has_patient_waiter() && !waiting.is_subscribed;
+        let is_idle = waiting.has_patient_waiter() && !waiting.hearing().is_subscribed();
         let idle = IdleTerms {
             standing: is_idle.then(|| self.all.idle_queues.standing()),
             // Behind `before` are this daemon's own items, whose puts have woken others already.
@@ -372,7 +367,6 @@ impl Dispatcher {
         let Some(waiting) = queues.get_mut(&self.queue) else { return Next::Idle };
         let now = all.items.now();
         waiting.last_error = None;
-        waiting.place = place;
         places.into_iter().flatten().for_each(|place| waiting.own.remove(place));
         let in_use = Arc::new(());
         waiting.marks.add_claim(asked, &in_use, has_left_some);
@@ -387,7 +381,7 @@ impl Dispatcher {
         if coverage == Coverage::Whole && chosen.is_empty() && (!has_left_some || claim.first_own.is_some()) {
             self.note_empty(waiting, claim, asked, next_due, options);
         }
-        waiting.forget_if_deaf();
+        waiting.set_place(place, asked);
         let findings = Findings {
             coverage,
             may_hide_items: claim.before.is_some()

@@ -45,7 +45,7 @@ impl Dispatchers {
         waiting.own.note_token(cluster.next_ballot().token);
         waiting.give_up_own();
         if waiting.waiters.is_empty() || wake_up == WakeUp::Chosen {
-            waiting.place = IdlePlace::Absent;
+            waiting.set_place(IdlePlace::Absent, self.items.now());
         }
         if waiting.waiters.is_empty() {
             return false;
@@ -58,7 +58,7 @@ impl Dispatchers {
             }
             WakeUp::Deputy => {
                 mutant!(NoDeputy, return true);
-                waiting.place = IdlePlace::Front;
+                waiting.set_place(IdlePlace::Front, self.items.now());
                 waiting.alarm.note_handled(wake_up, cause);
                 waiting.set_alarm(self.items.now() + DEPUTY_WAIT + cluster.round_trip() * DEPUTY_ROUND_TRIPS);
             }
@@ -69,7 +69,7 @@ impl Dispatchers {
     /// This daemon has resumed the queue. It wakes a daemon from the idle list, whose claims wake further ones.
     pub fn on_resumed(&self, queue: &QueueName) {
         self.wait_queues.with(queue, |waiting| {
-            waiting.place = IdlePlace::Absent;
+            waiting.set_place(IdlePlace::Absent, self.items.now());
             waiting.give_up_own();
             waiting.wake.notify(1);
         });

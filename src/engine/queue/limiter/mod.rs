@@ -91,7 +91,8 @@ impl Limiter {
     fn is_check_due(&self, queue: &QueueName) -> bool {
         let now = self.index.items.now();
         let is_due = self.wait_queues.with(queue, |waiting| {
-            let delay = if waiting.place == IdlePlace::Behind { CHECK_DELAY_BEHIND } else { Duration::ZERO };
+            let is_behind = waiting.hearing().place() == IdlePlace::Behind;
+            let delay = if is_behind { CHECK_DELAY_BEHIND } else { Duration::ZERO };
             let is_due = waiting.permits_check + delay <= now;
             if is_due {
                 waiting.permits_check = now + CHECK_INTERVAL;

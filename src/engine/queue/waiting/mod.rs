@@ -2,6 +2,7 @@
 //! starts tasks. `wait_queues` has a `wait_queue` for each queue, and the other files are its parts.
 
 mod alarm;
+mod hearing;
 mod marks;
 mod own_items;
 mod sharing;

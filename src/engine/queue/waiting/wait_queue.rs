@@ -8,6 +8,7 @@ use futures::channel::oneshot;
 
 use super::OwnItem;
 use super::alarm::Alarm;
+use super::hearing::Hearing;
 use super::marks::Marks;
 use super::own_items::{OwnItems, token_of};
 use super::sharing::Sharing;
@@ -33,12 +34,7 @@ pub struct ItemWaitQueue {
     pub alarm: Alarm,
     /// Tells the dispatcher that the alarm is earlier now.
     pub alarm_moved: Event,
-    /// This daemon's place in the idle list, as far as it knows.
-    pub place: IdlePlace,
-    /// When the nodes last told it, in a queue at its limit.
-    pub place_checked: Moment,
-    /// The daemon is subscribed to the channel of the queue instead, because it keeps putting items.
-    pub is_subscribed: bool,
+    hearing: Hearing,
     /// Why the last claim failed.
     pub last_error: Option<RegisterError>,
     /// When the permits of the queue's limiter may be checked again.
@@ -172,14 +168,32 @@ impl ItemWaitQueue {
         }
     }
 
-    /// Whether the nodes tell this daemon of the items that others put. If not, it knows nothing about the order.
-    fn hears_of_items(&self) -> bool {
-        mutant!(DeafDaemonsTakeShortcuts, return true);
-        self.is_subscribed || self.place != IdlePlace::Absent
+    pub fn hearing(&self) -> Hearing {
+        self.hearing
     }
 
-    /// Call this when the daemon may have left the idle list or the channel.
-    pub fn forget_if_deaf(&mut self) {
+    /// A node has told this daemon's place in the idle list.
+    pub fn set_place(&mut self, place: IdlePlace, now: Moment) {
+        self.set_hearing(self.hearing.with_place(place, now));
+    }
+
+    pub fn set_subscribed(&mut self, is_subscribed: bool) {
+        if is_subscribed != self.hearing.is_subscribed() {
+            self.set_hearing(self.hearing.with_subscription(is_subscribed));
+        }
+    }
+
+    fn set_hearing(&mut self, hearing: Hearing) {
+        self.hearing = hearing;
+        self.forget_if_deaf();
+    }
+
+    fn hears_of_items(&self) -> bool {
+        mutant!(DeafDaemonsTakeShortcuts, return true);
+        self.hearing != Hearing::Deaf
+    }
+
+    fn forget_if_deaf(&mut self) {
         if !self.hears_of_items() {
             self.give_up_own();
         }

@@ -9,13 +9,12 @@ use crate::consensus::Cluster;
 use crate::consensus::crowding::TURN_LETTER;
 use crate::kv::Keys;
 use crate::lock::Locks;
-use crate::node::keyspace::{DEPUTY_LETTER, WAKE_LETTER};
 use crate::node::topic::{Channel, PREFIX_LETTER};
 use crate::node::{Hint, HintSink};
-use crate::queue::{Queues, WakeUp};
+use crate::queue::{Dispatchers, QueueHint, Queues};
 use crate::runtime::mutant;
-use crate::types::ids::NodeIndex;
-use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK};
+use crate::types::ids::{NodeIndex, QueueName};
+use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK};
 
 /// Nodes need a place to send hints to when they are created, and the services need the nodes. So
 /// the router comes first and learns the services later. Hints that arrive earlier are dropped,
@@ -30,14 +29,15 @@ pub struct HintRouter {
 struct Services {
     cluster: Arc<Cluster>,
     locks: Locks,
-    queues: Queues,
+    dispatchers: Arc<Dispatchers>,
     keys: Keys,
 }
 
 impl HintRouter {
     /// Routes all further hints to these services.
-    pub fn connect(&self, cluster: Arc<Cluster>, locks: Locks, queues: Queues, keys: Keys) {
-        self.services.store(Some(Arc::new(Services { cluster, locks, queues, keys })));
+    pub fn connect(&self, cluster: Arc<Cluster>, locks: Locks, queues: &Queues, keys: Keys) {
+        let dispatchers = queues.dispatchers.clone();
+        self.services.store(Some(Arc::new(Services { cluster, locks, dispatchers, keys })));
     }
 
     /// Drops the services. They refer to the nodes, and the nodes to the router, so nothing else frees them.
@@ -61,33 +61,37 @@ impl HintRouter {
 
 impl Services {
     fn route(&self, node: NodeIndex, hint: &Hint) {
-        let Self { cluster, locks, queues, keys } = self;
+        let Self { cluster, locks, keys, .. } = self;
         match hint {
             Hint::State => cluster.on_connection_change(),
             Hint::Wake(key) => match kind_and_name(key) {
                 Some((KIND_LOCK, name)) => locks.on_wake(node, name),
-                Some((WAKE_LETTER, message)) => queues.on_wake_up(node, WakeUp::Chosen, message),
-                Some((DEPUTY_LETTER, message)) => queues.on_wake_up(node, WakeUp::Deputy, message),
                 Some((TURN_LETTER, message)) => {
                     cluster.crowding.on_wake(message, cluster.runtime.clock.now())
                 }
-                Some(_) | None => {}
+                Some((letter, message)) => self.route_to_queue(node, letter, message),
+                None => {}
             },
             Hint::Changed(key) => match kind_and_name(key) {
                 Some((KIND_LOCK, name)) => locks.on_changed(name),
-                Some((KIND_LIMITER, name)) => queues.on_room(node, name),
-                Some((KIND_ITEM, name)) => queues.on_ready(node, name),
                 Some((KIND_KEY, name)) => keys.on_changed(name),
-                Some(_) | None => {}
+                Some((letter, message)) => self.route_to_queue(node, letter, message),
+                None => {}
             },
             Hint::Subscribed(channel) => self.on_subscribed(node, channel),
+        }
+    }
+
+    fn route_to_queue(&self, node: NodeIndex, letter: char, message: &str) {
+        if let Some((queue, hint)) = QueueHint::parse(letter, message) {
+            self.dispatchers.on_hint(node, &queue, hint);
         }
     }
 
     /// Until a quorum had the subscription, values could change without an announcement.
     fn on_subscribed(&self, node: NodeIndex, channel: &Channel) {
         mutant!(NoReadAfterSubscribing, return);
-        let Self { cluster, locks, queues, keys } = self;
+        let Self { cluster, locks, dispatchers, keys } = self;
         let Some(subject) = channel.subject() else { return };
         if !cluster.connections.confirm(node, channel, cluster.size().quorum()) {
             return;
@@ -96,7 +100,9 @@ impl Services {
             Some((KIND_LOCK, name)) => locks.on_changed(name),
             Some((KIND_KEY, name)) => keys.on_changed(name),
             Some((PREFIX_LETTER, prefix)) => keys.on_subscribed(prefix),
-            Some((KIND_ITEM, queue)) => queues.on_subscribed(queue),
+            Some((KIND_ITEM, queue)) if let Ok(queue) = QueueName::parse(queue) => {
+                dispatchers.on_hint(node, &queue, QueueHint::Subscribed);
+            }
             Some(_) | None => {}
         }
     }

@@ -104,7 +104,7 @@ impl Daemon {
         let workflows = Workflows::new(queues.clone(), keys.clone());
         workflows.start_chores();
         queues.start_reminders();
-        hints.connect(cluster.clone(), locks.clone(), queues.clone(), keys.clone());
+        hints.connect(cluster.clone(), locks.clone(), &queues, keys.clone());
 
         let observer = Observer::new(cluster.clone(), facts(settings, &cluster), hints.node_changed.clone());
         let sweeps: Sweeps =

@@ -21,7 +21,7 @@
 
 mod calls;
 mod cursor;
-pub(crate) mod delivery;
+mod delivery;
 mod error;
 pub(crate) mod exports;
 mod group;
@@ -45,12 +45,12 @@ use crate::types::token::Token;
 
 pub use calls::largest::LargestQueues;
 pub use calls::queues::Queues;
+pub(crate) use delivery::{Dispatchers, QueueHint};
 pub use error::QueueError;
 pub use group::value::GroupKind;
 pub use item::value::ItemBackup;
 pub use item::{ConsumerName, Trail};
 pub use settings::value::{QueueOptions, QueueOptionsPatch};
-pub use waiting::WakeUp;
 
 pub use cursor::ItemCursor;
 

@@ -594,7 +594,7 @@ impl SimDaemons {
         let workflows = Workflows::new(queues.clone(), keys.clone());
         workflows.start_chores();
         queues.start_reminders();
-        router.connect(cluster.clone(), locks.clone(), queues.clone(), keys.clone());
+        router.connect(cluster.clone(), locks.clone(), &queues, keys.clone());
         let cells = Registers::new(cluster.clone(), LockSettings::default().patience);
         let membership = MembershipSettings {
             bootstrap,

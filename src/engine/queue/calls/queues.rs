@@ -10,15 +10,13 @@ use crate::queue::exports::RunningExports;
 use crate::queue::group::Groups;
 use crate::queue::heads::{GroupHeads, Reminders};
 use crate::queue::index::Index;
-use crate::queue::item::{Items, split};
+use crate::queue::item::Items;
 use crate::queue::limiter::Limiter;
 use crate::queue::settings::cache::OptionsCache;
-use crate::queue::waiting::{ItemWaitQueues, WakeUp};
+use crate::queue::waiting::ItemWaitQueues;
 use crate::queue::{QueueError, QueueServiceSettings};
 use crate::runtime::Moment;
 use crate::runtime::shutdown::Shutdown;
-use crate::types::ids::{NodeIndex, QueueName};
-use crate::types::token::Token;
 
 /// How often [`Queues::wait_until_idle`] checks whether all items have been given back.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -37,7 +35,7 @@ pub struct Queues {
     pub(super) leases: Arc<Leases>,
     pub(super) returns: Arc<Returns>,
     pub(crate) wait_queues: Arc<ItemWaitQueues>,
-    pub(super) dispatchers: Arc<Dispatchers>,
+    pub(crate) dispatchers: Arc<Dispatchers>,
     /// Limits the payloads that are being written.
     pub(super) writes: WriteBudget,
     pub(super) waiters_max: usize,
@@ -109,40 +107,6 @@ impl Queues {
 
     pub(crate) fn check_open(&self) -> Result<(), QueueError> {
         if self.shutdown.has_begun() { Err(QueueError::ShuttingDown) } else { Ok(()) }
-    }
-
-    /// A node passed on that a queue with `max_in_flight` has room again.
-    pub fn on_room(&self, node: NodeIndex, queue: &str) {
-        if let Ok(queue) = QueueName::parse(queue) {
-            self.dispatchers.on_room(node, &queue);
-        }
-    }
-
-    /// A node has chosen this daemon from an idle list. `hint` has the token of the cause, a colon and the queue.
-    pub fn on_wake_up(&self, node: NodeIndex, wake_up: WakeUp, hint: &str) {
-        if let Some((cause, queue)) = hint.split_once(':')
-            && let Some(cause) = cause.parse().ok().and_then(Token::new)
-            && let Ok(queue) = QueueName::parse(queue)
-        {
-            self.dispatchers.on_wake_up(node, &queue, wake_up, cause);
-        }
-    }
-
-    /// A node passed on that an item may be ready. `hint` has the queue and the daemon that changed the item.
-    pub fn on_ready(&self, node: NodeIndex, hint: &str) {
-        if let Some((queue, author)) = split(hint)
-            && let Ok(queue) = QueueName::parse(queue)
-        {
-            self.dispatchers.on_ready(node, &queue, author);
-        }
-    }
-
-    /// The nodes have begun to announce the items of a queue to this daemon.
-    pub fn on_subscribed(&self, queue: &str) {
-        if let Ok(queue) = QueueName::parse(queue) {
-            self.wait_queues.with(&queue, |waiting| waiting.give_up_own());
-            self.wait_queues.wake_for_waiters(&queue);
-        }
     }
 
     /// The number of valid leases that this daemon granted or extended last. An estimate: leases

@@ -21,3 +21,4 @@ pub use handoff::{Handoff, HandoffGuard};
 pub use idle_queues::IdleQueues;
 pub use leasing::{Leaser, Leasing};
 pub use returns::Returns;
+pub use wake_ups::QueueHint;

@@ -4,10 +4,13 @@
 use std::time::Duration;
 
 use super::dispatchers::Dispatchers;
+use crate::node::keyspace::{DEPUTY_LETTER, WAKE_LETTER};
 use crate::node::operation::IdlePlace;
+use crate::queue::item::split;
 use crate::queue::waiting::{ItemWaitQueue, WakeUp};
 use crate::runtime::mutant;
 use crate::types::ids::{NodeIndex, QueueName};
+use crate::types::kind::{KIND_ITEM, KIND_LIMITER};
 use crate::types::token::Token;
 
 /// After the first node's hint, a daemon waits for a quorum of them for this time and a round trip.
@@ -17,9 +20,54 @@ const DEPUTY_WAIT: Duration = Duration::from_millis(20);
 /// By then the woken daemon has read the settings, and has claimed and leased the item.
 const DEPUTY_ROUND_TRIPS: u32 = 4;
 
+/// What a node says about a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueueHint<'a> {
+    /// It has chosen this daemon from the idle list. The token of the cause is the same at all nodes.
+    WakeUp(WakeUp, Token),
+    /// An item may be ready. The text is the id of the daemon that has changed it.
+    Ready(&'a str),
+    /// A queue with `max_in_flight` has room again.
+    Room,
+    /// A quorum has begun to announce the items to this daemon.
+    Subscribed,
+}
+
+impl<'a> QueueHint<'a> {
+    /// Reads a message of the script, after its letter. `None` if it is about something else.
+    pub fn parse(letter: char, message: &'a str) -> Option<(QueueName, Self)> {
+        let wake_up = |wake_up| {
+            let (cause, queue) = message.split_once(':')?;
+            Some((queue, Self::WakeUp(wake_up, Token::new(cause.parse().ok()?)?)))
+        };
+        let (queue, hint) = match letter {
+            WAKE_LETTER => wake_up(WakeUp::Chosen)?,
+            DEPUTY_LETTER => wake_up(WakeUp::Deputy)?,
+            KIND_ITEM => split(message).map(|(queue, author)| (queue, Self::Ready(author)))?,
+            KIND_LIMITER => (message, Self::Room),
+            _ => return None,
+        };
+        Some((QueueName::parse(queue).ok()?, hint))
+    }
+}
+
 impl Dispatchers {
-    /// A node has chosen this daemon from the idle list. `cause` is the same at all nodes.
-    pub fn on_wake_up(&self, node: NodeIndex, queue: &QueueName, wake_up: WakeUp, cause: Token) {
+    /// Acts on the hint of a node.
+    pub fn on_hint(&self, node: NodeIndex, queue: &QueueName, hint: QueueHint<'_>) {
+        match hint {
+            QueueHint::WakeUp(wake_up, cause) => self.on_wake_up(node, queue, wake_up, cause),
+            QueueHint::Ready(author) => self.on_ready(node, queue, author),
+            QueueHint::Room => {
+                self.wait_queues.with(queue, |waiting| self.react_to_announcement(waiting, node));
+            }
+            QueueHint::Subscribed => {
+                self.wait_queues.with(queue, ItemWaitQueue::give_up_own);
+                self.wait_queues.wake_for_waiters(queue);
+            }
+        }
+    }
+
+    fn on_wake_up(&self, node: NodeIndex, queue: &QueueName, wake_up: WakeUp, cause: Token) {
         let is_taken =
             self.wait_queues.with(queue, |waiting| self.take_wake_up(waiting, node, wake_up, cause));
         if is_taken != Some(true) {
@@ -67,7 +115,7 @@ impl Dispatchers {
     }
 
     /// This daemon has resumed the queue. It wakes a daemon from the idle list, whose claims wake further ones.
-    pub fn on_resumed(&self, queue: &QueueName) {
+    pub(crate) fn on_resumed(&self, queue: &QueueName) {
         self.wait_queues.with(queue, |waiting| {
             waiting.set_place(IdlePlace::Absent, self.items.now());
             waiting.give_up_own();
@@ -76,8 +124,7 @@ impl Dispatchers {
         self.idle_queues.leave(queue, false);
     }
 
-    /// A node has announced an item on a channel. `author` is the daemon that changed it, as text.
-    pub fn on_ready(&self, node: NodeIndex, queue: &QueueName, author: &str) {
+    fn on_ready(&self, node: NodeIndex, queue: &QueueName, author: &str) {
         let cluster = self.items.cluster();
         self.wait_queues.with(queue, |waiting| {
             let is_own = author == cluster.proposer.to_string();
@@ -90,11 +137,6 @@ impl Dispatchers {
             waiting.note_news(self.items.now());
             self.react_to_announcement(waiting, node);
         });
-    }
-
-    /// A node has announced on a channel that a queue with `max_in_flight` has room again.
-    pub fn on_room(&self, node: NodeIndex, queue: &QueueName) {
-        self.wait_queues.with(queue, |waiting| self.react_to_announcement(waiting, node));
     }
 
     fn react_to_announcement(&self, waiting: &mut ItemWaitQueue, node: NodeIndex) {

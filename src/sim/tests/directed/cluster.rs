@@ -35,10 +35,11 @@ use majorityd_engine::consensus::maintenance::reports::Reporter;
 use majorityd_engine::consensus::maintenance::{self, MaintenanceSettings, Sweeps};
 use majorityd_engine::consensus::members::{MemberList, View};
 use majorityd_engine::consensus::register::{RegisterError, Registers};
+use majorityd_engine::hints::HintRouter;
 use majorityd_engine::kv::{KeySettings, Keys};
 use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, LockError, LockSettings, Locks, Terms};
 use majorityd_engine::node::embedded::{After, EmbeddedNode};
-use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
+use majorityd_engine::node::operation::{Answer, Operation, QueuePosition, RegisterKey};
 use majorityd_engine::node::proxy::{NodeProxy, Pending, ProxiedRequest, as_node};
 use majorityd_engine::node::storage::MemoryUse;
 use majorityd_engine::node::wire::Batch;
@@ -47,7 +48,7 @@ use majorityd_engine::node::{
 };
 use majorityd_engine::queue::{QueueServiceSettings, Queues};
 use majorityd_engine::runtime::{Clock, Entropy, Moment, Runtime, Spawn};
-use majorityd_engine::types::ids::{LockName, Owner, ProposerId};
+use majorityd_engine::types::ids::{LockName, Owner, ProposerId, QueueName};
 use majorityd_engine::types::limits;
 use majorityd_engine::types::quorum::ClusterSize;
 use majorityd_engine::types::token::Ballot;
@@ -790,6 +791,14 @@ impl Call<Result<Lease, LockError>> {
 }
 
 impl Daemon {
+    /// All nodes tell this daemon that `author` has put an item.
+    pub fn announce_item(&self, queue: &QueueName, author: ProposerId) {
+        let router = Arc::<HintRouter>::default();
+        router.connect(self.cluster.clone(), self.locks.clone(), &self.queues, self.keys.clone());
+        let hint = Hint::Changed(format!("q:{queue}{}{author}", QueuePosition::SEPARATOR).into());
+        self.cluster.size().indexes().for_each(|node| router.sink()(node, hint.clone()));
+    }
+
     /// The member list that the daemon uses.
     pub fn view(&self) -> View {
         View::clone(&self.cluster.views.current().expect("the daemon has a member list"))

@@ -7,7 +7,7 @@ use crate::random::Random;
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
 use majorityd_engine::queue::{ItemContent, Leased, Nack, NewItem, ReserveRequest, Reserved, Settled};
 use majorityd_engine::runtime::mutant::Mutant;
-use majorityd_engine::types::ids::{ItemId, NodeIndex, ProposerId};
+use majorityd_engine::types::ids::{ItemId, ProposerId};
 use majorityd_engine::types::token::Ballot;
 
 use super::cluster::{ACCEPT, CLAIM, ClockError, Daemon, EXACT, Link, TestCluster};
@@ -64,9 +64,7 @@ fn nack(cluster: &TestCluster, daemon: &Daemon, item: Reserved) {
 
 /// Tells a daemon that another one has put an item.
 fn announce(daemon: &Daemon, author: u64) {
-    (0..3).for_each(|node| {
-        daemon.queues.on_ready(NodeIndex(node), &format!("jobs\u{1f}{}", ProposerId(author)))
-    });
+    daemon.announce_item(&queue(), ProposerId(author));
 }
 
 #[test]

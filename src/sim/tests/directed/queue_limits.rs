@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use majorityd_engine::node::operation::QueuePosition;
 use majorityd_engine::queue::{Extended, QueueOptionsPatch, ReserveRequest, Reserved};
 use majorityd_engine::runtime::mutant::Mutant;
-use majorityd_engine::types::ids::NodeIndex;
 
 use super::cluster::{CLAIM, Daemon, EXACT, Link, TestCluster};
 use super::effects::{at_every_message, drain, lease};
@@ -319,10 +317,7 @@ fn under_load(limits: &QueueOptionsPatch, daemons: u64, callers: usize, measured
             let is_due = |node: &u8| (ms + 3 * at + (at + u64::from(*node)) % 3).is_multiple_of(INTERVAL);
             (0..3).filter(is_due).for_each(|node| daemon.deliver_held(node));
             if notes.0.swap(false, Ordering::Relaxed) {
-                let hint = format!("{}{}{}", queue(), QueuePosition::SEPARATOR, daemon.cluster.proposer);
-                for other in &daemons {
-                    (0..3).for_each(|node| other.queues.on_ready(NodeIndex(node), &hint));
-                }
+                daemons.iter().for_each(|other| other.announce_item(&queue(), daemon.cluster.proposer));
             }
             if ms == WARM_UP {
                 notes.1.store(0, Ordering::Relaxed);

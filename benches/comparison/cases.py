@@ -34,13 +34,22 @@ class Case:
 
     @property
     def is_on_queues(self) -> bool:
-        return self.operation.startswith(("queue", "consume"))
+        return self.operation.startswith(("queue", "consume", "jobs", "drain"))
+
+    @property
+    def has_backlog(self) -> bool:
+        """Such a case is measured before garbage collection begins, because the backlog would be gone by then."""
+        return self.operation == "drain"
 
     @property
     def leaves_garbage(self) -> bool:
         """Whether majorityd removes enough records, ten seconds later, to slow down the callers."""
+        if self.has_backlog:
+            return False
         return self.is_on_queues or (self.operation.startswith("locks") and self.names == NEW and self.callers > 1)
 
+
+JOBS = "put to delivery, 4 + 4 daemons, 500 a second"
 
 CASES = {
     "new-locks": Case("lock pair, a new name each time", "locks", "etcd", names=NEW),
@@ -76,6 +85,12 @@ CASES = {
     "skip-locked-apart": Case(
         "put at four daemons, reserve + ack at four", "queue --apart", "postgres", names=1, daemons=8
     ),
+    "jobs": Case(JOBS, "jobs --apart", "nats-3", names=1, daemons=8, rate=500),
+    "skip-locked-jobs": Case(JOBS, "jobs --apart", "postgres", names=1, daemons=8, rate=500),
+    "jobs-killed": Case(f"{JOBS}, a server is killed", "jobs --apart", None, 64, 1, 8, fault="kill", rate=500),
+    "jobs-frozen": Case(f"{JOBS}, a server is frozen", "jobs --apart", None, 64, 1, 8, fault="freeze", rate=500),
+    "drain": Case("reserve + ack of a backlog, 16 daemons", "drain", "nats-3", names=1, daemons=16),
+    "skip-locked-drain": Case("reserve + ack of a backlog, 16 daemons", "drain", "postgres", names=1, daemons=16),
     "queue-10k": Case("put + reserve + ack, 10 KB", "queue", "nats-3", names=1, payload_bytes=10_000),
     "queue-100k": Case("put + reserve + ack, 100 KB", "queue", "nats-3", names=1, payload_bytes=100_000),
     "skip-locked-10k": Case("put + reserve + ack, 10 KB", "queue", "postgres", names=1, payload_bytes=10_000),

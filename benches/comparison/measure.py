@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from comparison.cases import Case
 from comparison.systems import System
-from harness import Process, expect
+from harness import Process, expect, until
 
 # A fault comes this many seconds after the warm-up. The load goes on for at least the second number.
 FAULT_AFTER, AFTER_FAULT = 0.5, 5.0
@@ -21,7 +21,7 @@ class Measurement:
     rate: float
     p50_ms: float
     p99_ms: float
-    # The longest time in which one caller had no success.
+    # The longest time in which one caller had no success. At a fixed rate, the latency of the slowest call.
     gap_ms: float
     failed: int
     # CPU time for each operation, by group of processes.
@@ -40,6 +40,8 @@ def measure(system: System, case: Case, warm_up: float, seconds: float) -> Measu
         flags += [f"--seconds={seconds}", f"--warm-up={warm_up}"]
     with ExitStack() as stack:
         generator = Process(stack, *system.command, *flags)
+        if case.has_backlog:
+            until(lambda: "the backlog is ready" in generator.log(), generator.log, patience=300)
         time.sleep(warm_up)
         if case.fault:
             _inflict(stack, system, case)
@@ -55,7 +57,7 @@ def measure(system: System, case: Case, warm_up: float, seconds: float) -> Measu
         rate=rate,
         p50_ms=latency["p50"] / 1e3,
         p99_ms=latency["p99"] / 1e3,
-        gap_ms=report["longest_gap_us"] / 1e3,
+        gap_ms=(latency["max"] if case.rate else report["longest_gap_us"]) / 1e3,
         failed=sum(report["failed"].values()),
         cpu_us={group: 1e6 * busy / max(rate, 1) for group, busy in cores.items()},
     )

@@ -63,7 +63,7 @@ def _latencies(results: Results) -> Iterator[str]:
     yield "| Work | System | Median, ms | p99, ms |"
     yield "| --- | --- | --: | --: |"
     for case, systems in results.items():
-        for system, rounds in systems.items() if CASES[case].rate else ():
+        for system, rounds in systems.items() if CASES[case].rate and not CASES[case].fault else ():
             median, p99 = _spread([one.p50_ms for one in rounds], 1), _spread([one.p99_ms for one in rounds], 1)
             yield f"| {CASES[case].title} | {system} | {median} | {p99} |"
 

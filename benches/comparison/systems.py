@@ -141,7 +141,7 @@ class Starter:
             ).stdout
 
         # The first plans are made for an empty table. Without the last setting, they would not use its index.
-        settings = ["listen_addresses=127.0.0.1", "unix_socket_directories=", "enable_seqscan=off"]
+        settings = ["listen_addresses=127.0.0.1", "unix_socket_directories=", "max_connections=200", "enable_seqscan=off"]
         flags = [f"--{setting}" for setting in [*settings, "synchronous_standby_names=ANY 1 (*)"]]
         primary, servers = f"postgres://bench@127.0.0.1:{ports[0]}/postgres", list[Process]()
         for port in ports:
@@ -207,7 +207,7 @@ class Starter:
             words += [f"--name=n{port}", "--cluster_name=bench", f"--cluster={route}", f"--routes={','.join(routes)}"]
             nodes.append(self._listening(port, *words))
         servers = [f"nats://127.0.0.1:{port}" for port in ports[:3]]
-        return System([self.peers, "nats", *servers], "not each write", {"NATS": nodes})
+        return System([self.peers, "nats", self.case.operation.split()[0], *servers], "not each write", {"NATS": nodes})
 
 
 def versions() -> str:

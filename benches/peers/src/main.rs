@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+use generator::jobs::QueueClient;
 use generator::{LoadReport, Plan, Work};
 use majorityd_runtime::system;
 use serde_json::json;
@@ -93,6 +94,9 @@ enum Peer {
     },
     /// Publish, fetch and ack messages in a NATS JetStream stream
     Nats {
+        /// Operation that each caller repeats
+        #[arg(value_enum)]
+        operation: nats::Operation,
         /// Addresses of the servers: nats://… Each keeps a copy of the messages.
         #[arg(required = true)]
         servers: Vec<String>,
@@ -117,17 +121,43 @@ struct Load {
     rate: Option<f64>,
     #[arg(long, default_value_t = 100)]
     payload: usize,
+    #[arg(long, default_value_t = 100_000)]
+    backlog: u32,
 }
 
 impl Load {
     async fn put_on<W: Work>(&self, callers: Vec<W>) -> LoadReport {
+        generator::run(&system::runtime(), &self.plan(), callers, |_| ()).await
+    }
+
+    /// Half of the clients put jobs, and the others work.
+    async fn put_jobs_on<C: QueueClient>(&self, mut clients: Vec<C>) -> LoadReport {
+        let pairs = std::iter::from_fn(|| Some([clients.pop()?, clients.pop()?])).collect();
+        let payload = generator::payload(self.payload);
+        generator::jobs::run(&system::runtime(), &self.plan(), &payload, pairs, |_| ()).await
+    }
+
+    /// The backlog has been put.
+    async fn drain<C: QueueClient>(&self, clients: Vec<C>) -> LoadReport {
+        eprintln!("the backlog is ready");
+        self.put_on(clients.into_iter().map(Draining).collect()).await
+    }
+
+    fn plan(&self) -> Plan {
         let [warm_up, duration] = [self.warm_up, self.seconds].map(Duration::from_secs_f64);
-        let plan = Plan { warm_up, duration, rate: self.rate };
-        generator::run(&system::runtime(), &plan, callers, |_| ()).await
+        Plan { warm_up, duration, rate: self.rate }
     }
 
     fn name(&self, turn: u64) -> String {
         format!("bench/{}", turn % self.names)
+    }
+}
+
+struct Draining<C>(C);
+
+impl<C: QueueClient> Work for Draining<C> {
+    async fn once(&mut self) -> Result<(), String> {
+        self.0.work(|_| ()).await?.then_some(()).ok_or_else(|| "no item is left: raise --backlog".to_owned())
     }
 }
 
@@ -136,7 +166,7 @@ fn print(outcome: &LoadReport) {
     let report = json!({
         "per_second": outcome.per_second(),
         "failed": outcome.failed,
-        "latency_us": { "p50": micros(0.5), "p99": micros(0.99) },
+        "latency_us": { "p50": micros(0.5), "p99": micros(0.99), "max": micros(1.0) },
         "longest_gap_us": outcome.longest_gap.as_micros() as u64,
     });
     println!("{report}");
@@ -161,7 +191,7 @@ async fn main() -> Result<(), Error> {
         Peer::Postgres { operation, server, load } => print(&postgres::run(operation, &server, &load).await?),
         Peer::Rslock { server, load } => print(&rslock::run(&server, &load).await),
         Peer::Rabbitmq { servers, load } => print(&rabbitmq::run(&servers, &load).await?),
-        Peer::Nats { servers, load } => print(&nats::run(&servers, &load).await?),
+        Peer::Nats { operation, servers, load } => print(&nats::run(operation, &servers, &load).await?),
     }
     Ok(())
 }

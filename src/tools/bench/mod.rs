@@ -34,6 +34,7 @@ const QUANTILES: [(&str, f64); 5] =
 Examples:
   majorityd bench locks
   majorityd bench set --callers 200 --rate 5000 --duration 1m
+  majorityd bench jobs --rate 500 --apart --endpoint http://web:7480 --endpoint http://worker:7480
 
 Operations:
   locks      acquire and release a lock (--names 1 makes all callers compete for one lock)
@@ -43,6 +44,8 @@ Operations:
   increment  add 1 to a number
   queue      put an item, reserve an item, and ack it
   consume    put an item, then receive and ack one on a stream that each caller keeps open
+  jobs       put an item, and wait until it is delivered to a worker; there are as many workers as callers
+  drain      reserve and ack an item of a backlog, which is put before the test
   ping       health check: the cost of gRPC alone, a lower bound for the other operations
 
 Latencies include successful calls only. With --rate, latency is measured from the time at which a call was due, so a pause of
@@ -72,9 +75,13 @@ pub struct BenchArgs {
     session: bool,
 
     /// Put over half of the connections, and take the items over the others. With an even number of
-    /// endpoints, producers and consumers are then at different daemons. For `queue` and `consume`
+    /// endpoints, producers and consumers are then at different daemons. For `queue`, `consume` and `jobs`
     #[arg(long, conflicts_with = "session")]
     apart: bool,
+
+    /// Number of items to put into each queue for `drain`
+    #[arg(long, default_value_t = 100_000, value_name = "N")]
+    backlog: usize,
 
     /// How long to measure
     #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = parse_duration)]
@@ -139,8 +146,11 @@ impl BenchArgs {
             );
             return EXIT_USAGE;
         }
-        if self.apart && !(self.operation.is_on_queues() && self.connections.is_multiple_of(2)) {
-            eprintln!("majorityd: --apart needs `queue` or `consume`, and an even number of --connections");
+        let puts = matches!(self.operation, Operation::Queue | Operation::Consume | Operation::Jobs);
+        if self.apart && !(puts && self.connections.is_multiple_of(2)) {
+            eprintln!(
+                "majorityd: --apart needs `queue`, `consume` or `jobs`, and an even number of --connections"
+            );
             return EXIT_USAGE;
         }
         let daemons = match self.client.connect() {
@@ -163,16 +173,23 @@ impl BenchArgs {
             names: self.names(),
             callers: u64::from(self.callers),
             payload: generator::payload(self.payload).into(),
+            backlog: self.backlog,
         };
         let channels = daemons.connect(self.connections as usize).await;
         let channels = channels.map_err(|error| Status::unavailable(chain(&error)))?;
-        operation::prepare(self.operation, &target, &channels[0]).await?;
+        if let Err(failed) = operation::prepare(self.operation, &target, &channels[0]).await {
+            operation::clean_up(self.operation, &target, &channels[0]).await;
+            return Err(failed);
+        }
+        if self.operation == Operation::Drain {
+            eprintln!("the backlog is ready");
+        }
         let mut sessions = Vec::new();
         for channel in channels.iter().filter(|_| self.session) {
             sessions.push(Session::over(channel.clone(), &runtime).await?);
         }
         let mut consumers = BTreeMap::<_, SharedConsumer>::new();
-        let callers = (0..u64::from(self.callers))
+        let callers: Vec<_> = (0..u64::from(self.callers))
             .map(|number| {
                 let (producer, connection) = self.connections_of(number);
                 let session = sessions.get(connection).cloned();
@@ -190,12 +207,17 @@ impl BenchArgs {
         let plan = Plan { warm_up: self.warm_up, duration: self.duration, rate: self.rate };
         // With JSON output a script reads the result: print progress only if a person sees stderr.
         let show = io::stderr().is_terminal() || self.output == Output::Text;
-        let report = generator::run(&runtime, &plan, callers, |progress| {
+        let progress = |progress: &Progress| {
             if show {
                 eprintln!("{}", progress_line(progress));
             }
-        })
-        .await;
+        };
+        let report = if self.operation == Operation::Jobs {
+            let pairs = callers.into_iter().map(|caller| [caller.clone(), caller]).collect();
+            generator::jobs::run(&runtime, &plan, &target.payload, pairs, progress).await
+        } else {
+            generator::run(&runtime, &plan, callers, progress).await
+        };
         operation::clean_up(self.operation, &target, &channels[0]).await;
         Ok(report)
     }

@@ -20,12 +20,14 @@ use majorityd_client::proto::v1::settle_result::Result as Settled;
 use majorityd_client::reason::Reason;
 use majorityd_client::{CALL_TIMEOUT, Connection, Session, request, to_proto};
 use majorityd_command::failure::{Failed, reason, reason_name};
+use majorityd_engine::types::limits;
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status, Streaming};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::generator::Work;
+use super::generator::jobs::QueueClient;
 
 /// The operation to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -37,17 +39,23 @@ pub(super) enum Operation {
     Increment,
     Queue,
     Consume,
+    Jobs,
+    Drain,
     Ping,
 }
 
 impl Operation {
     pub(super) fn is_on_queues(self) -> bool {
-        matches!(self, Self::Queue | Self::Consume)
+        matches!(self, Self::Queue | Self::Consume | Self::Jobs | Self::Drain)
     }
 }
 
 /// How long a caller waits for a lock or an item.
 const WAIT: Duration = Duration::from_secs(30);
+/// How long a caller waits for an item of a backlog.
+const BACKLOG_WAIT: Duration = Duration::from_secs(2);
+/// The most bytes of payloads in one put of a backlog.
+const BACKLOG_PUT_BYTES: usize = 1 << 20;
 /// The length of a lease. Short, so that locks are free again soon after a load test was killed.
 const LEASE: Duration = Duration::from_secs(30);
 /// The most items that the API lets a stream have in flight.
@@ -62,6 +70,8 @@ pub(super) struct Target {
     pub(super) names: u64,
     pub(super) callers: u64,
     pub(super) payload: Bytes,
+    /// The number of items to put into each queue before the test.
+    pub(super) backlog: usize,
 }
 
 impl Target {
@@ -70,7 +80,7 @@ impl Target {
     }
 }
 
-/// Writes the keys that the operation reads.
+/// Writes the keys and items that the operation reads.
 pub(super) async fn prepare(
     operation: Operation,
     target: &Target,
@@ -83,7 +93,38 @@ pub(super) async fn prepare(
             keys.set(request(message, CALL_TIMEOUT)).await?;
         }
     }
+    if operation == Operation::Drain {
+        for number in 0..target.names {
+            put_backlog(target, target.name(number), QueueServiceClient::new(channel.clone())).await?;
+        }
+    }
     Ok(())
+}
+
+async fn put_backlog(
+    target: &Target,
+    queue: String,
+    mut queues: QueueServiceClient<Connection>,
+) -> Result<(), Status> {
+    let at_once = (BACKLOG_PUT_BYTES / target.payload.len().max(1)).clamp(1, limits::BATCH_ITEMS_MAX);
+    for done in (0..target.backlog).step_by(at_once) {
+        let items = vec![new_item(target.payload.clone()); at_once.min(target.backlog - done)];
+        let put = queues.put(request(v1::PutRequest { queue: queue.clone(), items }, WAIT)).await?;
+        all_put(put.into_inner()).map_err(Status::unavailable)?;
+    }
+    Ok(())
+}
+
+fn new_item(payload: Bytes) -> v1::NewItem {
+    v1::NewItem { content: Some(Payload::Payload(payload)), ..Default::default() }
+}
+
+fn all_put(answer: v1::PutResponse) -> Result<(), String> {
+    answer.results.into_iter().try_for_each(|result| match result.outcome {
+        Some(Put::Error(error)) => Err(error.message),
+        Some(_) => Ok(()),
+        None => Err("the answer has no result for the item".to_owned()),
+    })
 }
 
 /// Deletes the queues and the items left in them. Locks are already released, and keys expire.
@@ -112,6 +153,7 @@ fn set(key: String, value: &Bytes, version: Option<u64>) -> v1::SetRequest {
 }
 
 /// One of the concurrent callers.
+#[derive(Clone)]
 pub(super) struct Caller {
     operation: Operation,
     target: Target,
@@ -218,39 +260,49 @@ impl Caller {
         self.keys.increment(request(message, CALL_TIMEOUT)).await.map(drop).map_err(why)
     }
 
-    async fn put(&mut self, queue: &str) -> Result<(), String> {
-        let content = Some(Payload::Payload(self.target.payload.clone()));
-        let items = vec![v1::NewItem { content, ..Default::default() }];
-        let message = v1::PutRequest { queue: queue.to_owned(), items };
+    async fn put_into(&mut self, queue: &str, payload: Bytes) -> Result<(), String> {
+        let message = v1::PutRequest { queue: queue.to_owned(), items: vec![new_item(payload)] };
         let put = match &self.session {
             Some(session) => session.put(message, CALL_TIMEOUT).await,
             None => self.producer.put(request(message, CALL_TIMEOUT)).await.map(Response::into_inner),
         };
-        match put.map_err(why)?.results.into_iter().next().and_then(|result| result.outcome) {
-            Some(Put::Error(error)) => Err(error.message),
-            Some(_) => Ok(()),
-            None => Err("the answer has no result for the item".to_owned()),
-        }
+        all_put(put.map_err(why)?)
     }
 
     /// Puts an item, then reserves and acks any item of the queue. Each caller puts as many as it
     /// takes.
     async fn put_and_ack(&mut self) -> Result<(), String> {
         let queue = self.next_name();
-        self.put(&queue).await?;
+        self.put_into(&queue, self.target.payload.clone()).await?;
+        let has_item = self.reserve_and_ack(queue, WAIT, |_| ()).await?;
+        has_item.then_some(()).ok_or_else(|| "timed out waiting for an item".to_owned())
+    }
+
+    async fn drain(&mut self) -> Result<(), String> {
+        let queue = self.next_name();
+        let has_item = self.reserve_and_ack(queue, BACKLOG_WAIT, |_| ()).await?;
+        has_item.then_some(()).ok_or_else(|| "no item is left: raise --backlog".to_owned())
+    }
+
+    /// Returns `false` if no item came within the `wait`.
+    async fn reserve_and_ack(
+        &mut self,
+        queue: String,
+        wait: Duration,
+        delivered: impl FnOnce(&[u8]),
+    ) -> Result<bool, String> {
         let message = v1::ReserveRequest {
             queue: queue.clone(),
             lease_ttl: Some(to_proto(LEASE)),
-            wait_timeout: Some(to_proto(WAIT)),
+            wait_timeout: Some(to_proto(wait)),
             ..Default::default()
         };
         let reserved = match &self.session {
             Some(session) => session.reserve(message, WAIT + CALL_TIMEOUT).await,
             None => self.queues.reserve(waiting(message)).await.map(Response::into_inner),
         };
-        let Some(item) = reserved.map_err(why)?.items.into_iter().next() else {
-            return Err("timed out waiting for an item".to_owned());
-        };
+        let Some(item) = reserved.map_err(why)?.items.into_iter().next() else { return Ok(false) };
+        delivered(&item.payload);
         let leases = vec![v1::ItemLease { id: item.id, lease_id: item.lease_id }];
         let message = v1::AckRequest { queue, leases };
         let acked = match &self.session {
@@ -258,7 +310,7 @@ impl Caller {
             None => self.queues.ack(request(message, CALL_TIMEOUT)).await.map(Response::into_inner),
         };
         match acked.map_err(why)?.results.into_iter().next().and_then(|result| result.result) {
-            Some(Settled::Outcome(outcome)) if outcome == i32::from(v1::LeaseOutcome::Ok) => Ok(()),
+            Some(Settled::Outcome(outcome)) if outcome == i32::from(v1::LeaseOutcome::Ok) => Ok(true),
             Some(Settled::Error(error)) => Err(error.message),
             _ => Err("the lease was lost".to_owned()),
         }
@@ -267,7 +319,7 @@ impl Caller {
     /// The same over a `Consume` stream, which is opened at the first call.
     async fn put_and_consume(&mut self) -> Result<(), String> {
         let queue = self.target.name(self.next);
-        self.put(&queue).await?;
+        self.put_into(&queue, self.target.payload.clone()).await?;
         let mut stream = self.consumer.0.lock().await;
         let consumer = match &mut *stream {
             Some(consumer) => consumer,
@@ -296,6 +348,8 @@ impl Work for Caller {
             Operation::Increment => self.increment().await,
             Operation::Queue => self.put_and_ack().await,
             Operation::Consume => self.put_and_consume().await,
+            Operation::Jobs => unreachable!("its callers are clients of a queue"),
+            Operation::Drain => self.drain().await,
             Operation::Ping => self.ping().await,
         }
     }
@@ -303,6 +357,16 @@ impl Work for Caller {
     /// Another stream may have taken the item of this caller's last put.
     fn needs_others(&self) -> bool {
         self.operation == Operation::Consume
+    }
+}
+
+impl QueueClient for Caller {
+    async fn put(&mut self, payload: Vec<u8>) -> Result<(), String> {
+        self.put_into(&self.target.name(self.next), payload.into()).await
+    }
+
+    async fn work(&mut self, delivered: impl FnOnce(&[u8]) + Send) -> Result<bool, String> {
+        self.reserve_and_ack(self.target.name(self.next), WAIT, delivered).await
     }
 }
 

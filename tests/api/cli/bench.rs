@@ -25,7 +25,7 @@ fn report_of(daemon: &InProcess, arguments: &[&str]) -> Value {
 #[test]
 fn every_operation_works_and_cleans_up() {
     let daemon = daemon();
-    for operation in ["locks", "get", "set", "cas", "increment", "queue", "consume", "ping"] {
+    for operation in ["locks", "get", "set", "cas", "increment", "queue", "consume", "jobs", "ping"] {
         let prefix = format!("b/{operation}/");
         let report =
             report_of(&daemon, &[operation, "--callers", "5", "--connections", "2", "--prefix", &prefix]);
@@ -37,7 +37,7 @@ fn every_operation_works_and_cleans_up() {
     }
     let (code, out, _) = told(daemon.command(&["lock", "ls", "--output", "json"]).output().unwrap());
     assert_eq!((code, out.contains("b/")), (0, false), "a lock is still held: {out}");
-    for queue in ["b/queue/0", "b/consume/0"] {
+    for queue in ["b/queue/0", "b/consume/0", "b/jobs/0"] {
         let (code, _, err) = told(daemon.command(&["queue", "stats", queue]).output().unwrap());
         assert_eq!(
             (code, err.contains("NO_SUCH_QUEUE")),
@@ -55,6 +55,19 @@ fn callers_can_share_streams() {
         assert_eq!(report["failed"], json!({}), "{report}");
         assert!(report["done"].as_u64().unwrap() > 0, "{report}");
     }
+}
+
+#[test]
+fn drain_takes_each_item_of_the_backlog_and_says_when_none_is_left() {
+    let arguments =
+        ["bench", "drain", "--backlog=3", "--callers=1", "--warm-up=0s", "--duration=1s", "--rate=5"];
+    let output = daemon().command(&[&arguments[..], &["--output=json"]].concat()).output().unwrap();
+    let (_, out, err) = told(output);
+    let report: Value = serde_json::from_str(&out).expect(&err);
+    // A busy machine may send fewer than the five calls.
+    let failed = report["failed"]["no item is left: raise --backlog"].as_u64().unwrap_or(0);
+    let sent = 5 - report["missed"].as_u64().unwrap();
+    assert_eq!((&report["done"], failed), (&json!(sent.min(3)), sent.saturating_sub(3)), "{report}");
 }
 
 #[test]

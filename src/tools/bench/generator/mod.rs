@@ -7,6 +7,7 @@
 //! delayed by a pause of the server would be missing from the slow ones (Gil Tene calls this
 //! "coordinated omission").
 
+pub mod jobs;
 mod tally;
 
 use std::future::Future;

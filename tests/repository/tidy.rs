@@ -178,7 +178,7 @@ const PURE: &[&str] = &[
     "engine/workflow/effects/plan.rs",
     "engine/queue/calls/group_follow_up.rs",
     "engine/queue/heads/advance.rs",
-    "engine/queue/waiting/alarm.rs",
+    "engine/queue/waiting/audits.rs",
     "engine/queue/delivery/findings.rs",
     "engine/queue/group/value.rs",
     "engine/queue/limiter/own_share.rs",

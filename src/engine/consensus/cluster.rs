@@ -608,10 +608,7 @@ fn highest_token(answer: &Answer) -> Option<Token> {
         Answer::Page(page) => Some(page.floor.token),
         Answer::Reported(reported) => Some(reported.token),
         Answer::Ballots(held) => held.iter().flatten().map(|held| held.promise.token).max(),
-        Answer::Claimed(claimed) => {
-            let promised = claimed.items.iter().map(|(_, record)| record.promise.token);
-            Some(promised.fold(claimed.floor.token, Token::max))
-        }
+        Answer::Claimed(claimed) => Some(claimed.promised),
         Answer::FirstBlocked(Some((_, Some(record)))) => Some(record.promise.token),
         Answer::Records(batch) => batch.rows.iter().flatten().map(|record| record.promise.token).max(),
         Answer::Record(None)

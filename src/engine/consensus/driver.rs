@@ -30,21 +30,9 @@ use crate::types::quorum::ClusterSize;
 
 /// Runs a machine until it has finished, or until `deadline`.
 pub async fn drive<M: Machine>(cluster: &Cluster, machine: &mut M, deadline: Moment) -> M::Outcome {
-    drive_from(cluster, machine, deadline, None).await.0
-}
-
-/// Like [`drive`], for a machine that begins with promises from an earlier round. `view` is the
-/// member list under which they were given. Also returns the list of the last round.
-pub async fn drive_from<M: Machine>(
-    cluster: &Cluster,
-    machine: &mut M,
-    deadline: Moment,
-    view: Option<Arc<View>>,
-) -> (M::Outcome, Option<Arc<View>>) {
     let mut drive = Drive::new(cluster, deadline);
-    drive.round.view = view;
-    let outcome = drive.run(machine).await;
-    (outcome, drive.round.view)
+    let action = drive.with_context(|context| machine.start(context));
+    drive.run_from(machine, action).await
 }
 
 /// Where a machine goes on that began in a round with others ([`super::register::bundles`]).
@@ -208,11 +196,6 @@ impl<'a> Drive<'a> {
             alarm: None,
             timer: None,
         }
-    }
-
-    async fn run<M: Machine>(&mut self, machine: &mut M) -> M::Outcome {
-        let action = self.with_context(|context| machine.start(context));
-        self.run_from(machine, action).await
     }
 
     async fn run_from<M: Machine>(&mut self, machine: &mut M, mut action: Action<M::Outcome>) -> M::Outcome {
@@ -581,7 +564,9 @@ mod tests {
             let deadline = cluster.runtime.clock.now() + Duration::from_secs(60);
             let mut machine = Sender(Some(operation.clone()));
             let then = then.map(|recovery| Arc::new(view(recovery)));
-            let (outcome, _) = drive_from(&cluster, &mut machine, deadline, then).await;
+            let first = Resume::Action(cluster.with_context(|context| machine.start(context)));
+            let deadlines = Deadlines { usual: deadline, longest: deadline };
+            let outcome = drive_on(&cluster, &mut machine, deadlines, then, None, first).await;
             assert_eq!(outcome, expected, "{operation:?} from {now:?}");
         }
     }

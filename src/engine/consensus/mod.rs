@@ -51,6 +51,7 @@ pub mod cluster;
 mod comparison;
 pub mod connections;
 pub mod crowding;
+mod dealer;
 pub mod driver;
 pub mod durability;
 pub mod duty;

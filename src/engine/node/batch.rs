@@ -426,6 +426,7 @@ impl Sender {
         let notes_garbage = self.garbage.are_taken_under(batch[0].list);
         let encoded = self.tracker.with_expectations(encoded, sent, with_checkpoints, notes_garbage);
         let is_saved = encoded.is_saved;
+        self.tracker.note_sent(sent.moment());
         let reply = self.node.call(encoded).await;
         if let [Queued { parcel: Parcel::Bundle { bundle, reply: receiver }, .. }] = &batch[..]
             && let Some(done) = reply.as_ref().ok().and_then(|reply| decode_accepted(reply, count))

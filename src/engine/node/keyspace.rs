@@ -8,7 +8,7 @@
 //! | `{majorityd}:r:k:NAME` | string | record of a key | the same | the same |
 //! | `{majorityd}:r:k:\x01rIDNAME` | string | record of an archived request id | as for keys | the same |
 //! | `{majorityd}:r:k:\x01eID UNTIL PREFIX` | string | record of an export's lease | as for keys | the same |
-//! | `{majorityd}:r:q:QUEUE\x1fID` | string | record of a queue item | the same, `claim` | the same |
+//! | `{majorityd}:r:q:QUEUE\x1fID` | string | record of a queue item | the same | the same |
 //! | `{majorityd}:r:c:QUEUE` | string | record of the settings of a queue | as for locks | the same |
 //! | `{majorityd}:r:g:QUEUE\x1fGROUP` | string | record of a group | the same | the same |
 //! | `{majorityd}:r:f:QUEUE` | string | record of the limiter of a queue | the same | the same |

@@ -129,7 +129,7 @@ pub enum Operation {
         /// Maximum number of names.
         limit: usize,
     },
-    /// Prepares the first ready items of a queue. Answer: [`Answer::Claimed`].
+    /// Finds the first ready items of a queue, and marks them. Answer: [`Answer::Claimed`]. A hint.
     Claim(ClaimRequest),
     /// Counts the items of a queue in the node's index. Answer: [`Answer::Census`]. A hint.
     Census(CensusRequest),
@@ -369,11 +369,11 @@ pub struct ClaimRequest {
     pub bytes: usize,
     /// How long the items stay hidden from other claims on this node.
     pub mark: Duration,
-    /// Age of this daemon's oldest claim whose items it is still leasing. Items of older claims
-    /// that it did not lease are free again.
-    pub used: Duration,
-    /// The ballot to promise for each item.
-    pub ballot: Ballot,
+    /// Ends this daemon's earlier marks, except those on these items, and asks for [`ClaimAnswer::marked`]. That costs
+    /// the node a look at every mark of the queue.
+    pub ends_marks_except: Option<Vec<ItemOrder>>,
+    /// The daemon, and the token that wake-ups get as their cause.
+    pub caller: Ballot,
     /// Claim only items that come before this place, unless items of a later priority are ready.
     pub before: Option<ItemOrder>,
     /// The change to the idle list. After a full claim, the daemon always leaves the list.
@@ -468,6 +468,12 @@ impl ItemOrder {
         // The first byte of a token is zero.
         self.0[4..].copy_from_slice(&put.get().to_be_bytes()[1..]);
         self
+    }
+
+    /// The place in the output of [`Self::member`].
+    pub fn of_member(member: &str) -> Option<Self> {
+        let digits = member.get(..Self::TEXT_LENGTH)?;
+        u128::from_str_radix(digits, 16).ok()?.to_be_bytes().last_chunk().copied().map(Self)
     }
 
     /// The member of an item in the index of its queue, as text: the order in hexadecimal digits,
@@ -716,20 +722,20 @@ pub struct RecordPage {
     pub examined: usize,
 }
 
-/// What a node has promised for a queue.
-#[derive(Clone, Debug, PartialEq)]
+/// The items that a node suggests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClaimAnswer {
-    /// Members and records in the order of the queue. A record contains the promise for this claim,
-    /// or a higher one; then the node did not prepare it.
-    pub items: Vec<(String, Record)>,
-    /// The node's floor.
-    pub floor: Ballot,
+    /// Members in the order of the queue, with the lengths of their records in bytes.
+    pub items: Vec<(String, usize)>,
+    /// The highest promise among them, which a lease has to outbid.
+    pub promised: Token,
+    /// The items that were left out because of their marks, if the claim has asked for them.
+    pub marked: Vec<ItemOrder>,
     /// Time until the next item is due, by the node's clock.
     pub next_due: Option<Duration>,
     /// Whether other daemons have claimed items a moment ago.
     pub contended: bool,
-    /// Whether outdated entries of the index have ended the search early. They are corrected now, so another
-    /// claim gets further.
+    /// Whether large records or outdated entries of the index have ended the search early. Another claim gets further.
     pub is_cut_short: bool,
     /// Age and length of the overdue lease of which most is left to measure.
     pub overdue: Option<[Duration; 2]>,
@@ -996,7 +1002,6 @@ impl Answer {
                 of_record(record)
             }
             Self::FirstBlocked(Some((_, Some(record)))) => of_record(record),
-            Self::Claimed(claimed) => claimed.items.iter_mut().for_each(|(_, record)| of_record(record)),
             Self::Records(RecordBatch { measure, .. }) | Self::Page(RecordPage { measure, .. }) => {
                 visit(measure)
             }

@@ -44,6 +44,8 @@ pub struct Stalls {
     pub full_at: Option<Moment>,
     /// About the median time of the latest answers: each moves it by an eighth at most.
     pub usual: Duration,
+    /// When the first batch after the latest answer was sent.
+    pub silent_since: Option<Moment>,
 }
 
 impl Stalls {
@@ -55,6 +57,7 @@ impl Stalls {
             *self = Self { run: Some(run.clone()), usual: FIRST_GUESS, ..Self::default() };
         }
         if run.is_some() {
+            self.silent_since = None;
             let step = self.usual / 8;
             self.usual =
                 ended.since(sent).clamp(self.usual - step, self.usual + step + Duration::from_micros(10));

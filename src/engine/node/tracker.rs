@@ -111,6 +111,12 @@ impl NodeTracker {
         self.stalls.lock().usual
     }
 
+    /// For how long this daemon has been waiting for any answer of the node.
+    pub fn silence(&self) -> Duration {
+        let since = self.stalls.lock().silent_since;
+        since.map_or(Duration::ZERO, |since| self.runtime.clock.now().since(since))
+    }
+
     /// How the node has answered lately.
     pub fn pace(&self) -> Pace {
         self.stalls.lock().pace(self.runtime.clock.now())
@@ -215,6 +221,10 @@ impl NodeTracker {
     ) -> Batch {
         let clock = self.stopwatch.lock().expectation(sent, with_checkpoints);
         batch.expecting(self.counts().all(), &clock, notes_garbage)
+    }
+
+    pub(super) fn note_sent(&self, sent: Moment) {
+        self.stalls.lock().silent_since.get_or_insert(sent);
     }
 
     pub(super) fn note_pace(&self, sent: Moment, ended: Moment, run: Option<&Arc<str>>) {

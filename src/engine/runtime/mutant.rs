@@ -1124,10 +1124,6 @@ mutants! {
     /// done already.
     /// See `docs/internals/design/queues.md#claims`.
     IndexTrusted = "index-trusted",
-    /// An item is leased with promises from fewer than q nodes. Two consumers can then get the same
-    /// item.
-    /// See `docs/internals/design/queues.md#claims`.
-    LeasesOnFewer = "leases-on-fewer",
     /// An ack does not check the lease id. A consumer that lost its lease can then finish an item
     /// that another is working on.
     /// See `docs/internals/design/queues.md#leases-and-attempts`.
@@ -1157,10 +1153,21 @@ mutants! {
     /// overtake the marked ones. Order only.
     /// See `docs/internals/design/queues.md#marks`.
     MarksOutlastUse = "marks-outlast-use",
-    /// A claim skips items for which nodes have promised a higher ballot. A daemon whose clock is
-    /// behind then gets no items for a while. Liveness only.
-    /// See `docs/internals/design/queues.md#claims`.
-    OutbidLeftOut = "outbid-left-out",
+    /// A node deals although it hangs or is far away. Each claim then waits for it. Liveness only.
+    /// See `docs/internals/design/queues.md#the-dealer`.
+    SlowNodeDeals = "slow-node-deals",
+    /// A daemon whose consumers wait asks only the dealer. An item that the dealer lacks then stays. Liveness only.
+    /// See `docs/internals/design/queues.md#audits`.
+    NoAudits = "no-audits",
+    /// A `Reserve` that does not wait believes the dealer that the queue is empty.
+    /// See `docs/internals/design/queues.md#audits`.
+    DealerSaysEmpty = "dealer-says-empty",
+    /// An audit takes the items that the dealer has given to other daemons, and defeats their ballots. Liveness only.
+    /// See `docs/internals/design/queues.md#audits`.
+    AuditsIgnoreMarks = "audits-ignore-marks",
+    /// The suggestions of an outdated node come first, and a daemon tries them one by one. Liveness only.
+    /// See `docs/internals/design/queues.md#audits`.
+    OutdatedNodeTrusted = "outdated-node-trusted",
     /// A node that misses an accept is not remembered if it answers after the quorum. It then lacks the value
     /// until anti-entropy. Liveness only.
     /// See `docs/internals/protocol.md#repair-and-anti-entropy`.

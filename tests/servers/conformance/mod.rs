@@ -284,8 +284,8 @@ fn put_and_claim() -> impl Strategy<Value = Vec<Operation>> {
             count: 3,
             bytes: 1 << 20,
             mark: Duration::ZERO,
-            used: Duration::ZERO,
-            ballot: ballot(token + 1, proposer),
+            ends_marks_except: None,
+            caller: ballot(token + 1, proposer),
             before: None,
             idle: Default::default(),
         };
@@ -335,21 +335,21 @@ fn of_queue() -> impl Strategy<Value = Operation> {
     let bytes = prop_oneof![1 => 0usize..500, 2 => Just(1 << 20)];
     // Ballots that rise, because low ones are mostly refused.
     let at = (0u64..40, 1u64..4).prop_map(|(token, proposer)| ballot(token, proposer));
-    let used = prop_oneof![1 => Just(Duration::ZERO), 1 => mark.clone()];
+    let kept = prop::option::of(prop::collection::vec((0usize..5).prop_map(order), 0..3));
     let claim =
-        (queue.clone(), 1usize..4, bytes, mark, used, at.clone(), prop::option::weighted(0.2, 0usize..5));
-    let claim = claim.prop_map(|(queue, count, bytes, mark, used, ballot, before)| ClaimRequest {
+        (queue.clone(), 1usize..4, bytes, mark, kept, at.clone(), prop::option::weighted(0.2, 0usize..5));
+    let claim = claim.prop_map(|(queue, count, bytes, mark, kept, caller, before)| ClaimRequest {
         queue,
         count,
         bytes,
         mark,
-        used,
-        ballot,
+        ends_marks_except: kept,
+        caller,
         before: before.map(order),
         idle: IdleTerms {
-            standing: (count > 1).then(|| IdleStanding::new(0, ballot.token.get())),
+            standing: (count > 1).then(|| IdleStanding::new(0, caller.token.get())),
             wakes: 0,
-            soon: used,
+            soon: mark,
         },
     });
     let set = prop_oneof![Just('r'), Just('w'), Just('l'), Just('d'), Just('x')];

@@ -10,7 +10,6 @@ use super::cancellation::Cancellation;
 use super::error::RegisterError;
 use super::kind::Kind;
 use super::proposer::{RoundChange, WarmPromise};
-use super::queue_claim::Promises;
 use super::write_budget::BudgetGuard;
 use crate::consensus::members::View;
 use crate::runtime::{Moment, mutant};
@@ -57,7 +56,8 @@ impl<A> PendingChange<A> {
 /// Facts about a change and its register that only the caller knows.
 #[derive(Default)]
 pub struct ChangeOptions {
-    start: Option<Start>,
+    /// See [`ChangeOptions::fresh`].
+    first_ballot: Option<Ballot>,
     pub(super) unknown_since: Option<Ballot>,
     /// Memory that the change uses while it waits and is written.
     budget: Option<BudgetGuard>,
@@ -71,24 +71,11 @@ pub struct ChangeOptions {
     pub(super) is_offered: bool,
 }
 
-/// A reason why a round needs no prepare.
-enum Start {
-    /// No other daemon can know the register's name. This is its first ballot.
-    Fresh(Ballot),
-    /// A claim of queue items has prepared the register.
-    Promised(Promises),
-}
-
 impl ChangeOptions {
     /// For a register whose random name no other daemon can know. It is certainly absent, so it
     /// needs no prepare.
     pub fn fresh(ballot: Ballot) -> Self {
-        Self { start: Some(Start::Fresh(ballot)), ..Self::default() }
-    }
-
-    /// For a register that a claim of queue items has prepared.
-    pub fn promised(promises: Promises) -> Self {
-        Self { start: Some(Start::Promised(promises)), ..Self::default() }
+        Self { first_ballot: Some(ballot), ..Self::default() }
     }
 
     /// For a change that was tried before with an unknown outcome, under this ballot or a later
@@ -145,7 +132,6 @@ pub(super) struct QueuedChange<K: Kind> {
 pub(super) struct Changeset<K: Kind> {
     pub(super) changes: Vec<QueuedChange<K>>,
     pub(super) warm: Option<Box<WarmPromise<K::Value>>>,
-    pub(super) promises: Option<Promises>,
 }
 
 impl<K: Kind> Changeset<K> {
@@ -202,16 +188,9 @@ impl<K: Kind> ChangeQueue<K> {
             K::is_listed(warm.value()) || now.since(self.ended) < limits::FORGET_LAG
         });
         let mut changes: Vec<_> = self.waiting.drain(..count).collect();
-        let start = changes.iter_mut().find_map(|change| change.options.start.take());
-        Some(match start {
-            None => Changeset { changes, warm, promises: None },
-            // A warm promise is newer than the first ballot.
-            Some(Start::Fresh(ballot)) => {
-                let warm = warm.or_else(|| Some(Box::new(WarmPromise::absent(ballot))));
-                Changeset { changes, warm, promises: None }
-            }
-            // The claim's promises have replaced the warm promise.
-            Some(Start::Promised(promises)) => Changeset { changes, warm: None, promises: Some(promises) },
-        })
+        let first_ballot = changes.iter_mut().find_map(|change| change.options.first_ballot.take());
+        // A warm promise is newer than the first ballot.
+        let warm = warm.or_else(|| first_ballot.map(|ballot| Box::new(WarmPromise::absent(ballot))));
+        Some(Changeset { changes, warm })
     }
 }

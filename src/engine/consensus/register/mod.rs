@@ -6,7 +6,7 @@
 //!
 //! * [`proposer`]: the state machine of one round of changes. Pure.
 //! * [`agreement`]: whether a set of answers shows a committed value. Pure.
-//! * [`queue_claim`]: the state machine that prepares several items of a queue at once. Pure.
+//! * [`queue_claim`]: asks the nodes which items of a queue come next.
 //! * [`batch_read`]: the state machine that reads many registers in one round trip. Pure.
 //! * [`leases`]: until when leases are valid, and whether any may be granted.
 //! * [`registers`]: the facade. `change_queue`, `shards` and `warm_cache` hold the waiting changes
@@ -55,7 +55,6 @@ pub use error::RegisterError;
 pub use kind::{Attempt, Kind, LeaseEvent, Publish, Verdict, reminder_text};
 pub use leases::Leases;
 pub use listing::{Names, merge_names, wait_unless};
-pub use queue_claim::{ClaimResult, Promises};
 pub use registers::{Committed, Observed, Registers};
 pub use sweep::Sweep;
 pub use write_budget::WriteBudget;

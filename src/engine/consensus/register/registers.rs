@@ -17,16 +17,15 @@ use super::error::RegisterError;
 use super::in_turns::{InTurns, RoundTime};
 use super::kind::Kind;
 use super::proposer::{Proposer, RoundChange};
-use super::queue_claim::{ClaimAnswers, ClaimResult, Claimer};
 use super::read_batcher::{self, PendingRead, ReadBatcher};
 use super::round_runner::RoundRunner;
 use super::shards::Shards;
 use crate::consensus::cluster::{Cluster, Stall};
-use crate::consensus::driver::{Resume, drive_from};
+use crate::consensus::driver::Resume;
 use crate::consensus::machine::Machine as _;
 use crate::consensus::turn::Turn;
 use crate::node::admission::MemoryNeed;
-use crate::node::operation::{Answer, ClaimRequest, Operation, RegisterKey, Urgency};
+use crate::node::operation::{RegisterKey, Urgency};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
@@ -364,43 +363,12 @@ impl<K: Kind> Registers<K> {
     }
 }
 
-/// Claims of queue items.
+/// Turns.
 impl<K: Kind> Registers<K> {
-    /// Prepares the first ready items of a queue on all nodes, under one ballot. Does not retry.
-    ///
-    /// # Errors
-    /// [`RegisterError::NoQuorum`]. At most the claim has got promises, and has hidden some items
-    /// from other claims for the time that the request says.
-    pub async fn claim(&self, request: ClaimRequest, deadline: Moment) -> Result<ClaimResult, RegisterError> {
-        let runner = &self.runner;
-        let cluster = &**self.cluster();
-        let deadline = deadline.min(runner.now() + runner.patience);
-        let mut claimer = Claimer::new(request, cluster.size());
-        let (answers, view) = drive_from(cluster, &mut claimer, deadline, None).await;
-        let result = answers.zip(view).map(|(answers, view)| answers.under(view));
-        result.ok_or_else(|| runner.no_quorum())
-    }
-
     /// Tells one node that this daemon begins work of some `rounds` under this name, until the [`Turn`] is dropped. Also
     /// returns how many daemons are at that work already, as a hint. If they are `limit`, this one does not count.
     /// `None` if no node answers.
     pub async fn announce_work(&self, name: &str, rounds: u32, limit: u64) -> Option<(Turn, u64)> {
         Turn::enter(self.cluster(), &RegisterKey::new(K::LETTER, name), rounds, limit).await
-    }
-
-    /// Claims items on the first reachable node only. If all daemons do so, that node decides which
-    /// daemon gets which items. `None` if it does not answer.
-    pub async fn claim_at_first(&self, request: ClaimRequest) -> Option<ClaimResult> {
-        let cluster = self.cluster();
-        let view = cluster.views.current()?;
-        let size = view.list.size();
-        let ballot = request.ballot;
-        let first = size.indexes().find(|node| cluster.is_reachable(&view, *node))?;
-        let operation = Operation::Claim(request).encode();
-        let answers = cluster.ask_under(view.vid, std::iter::once((first, operation))).await;
-        let (node, _, answer) =
-            answers.into_iter().find(|(node, incarnation, _)| view.counts(*node, *incarnation))?;
-        let Answer::Claimed(claimed) = answer else { return None };
-        Some(ClaimAnswers::of_one(ballot, size, node, claimed).under(view))
     }
 }

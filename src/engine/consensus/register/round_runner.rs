@@ -61,7 +61,7 @@ pub(super) struct Round<K: Kind> {
     pub(super) proposer: Proposer<K>,
     callers: Callers<K>,
     pub(super) time: RoundTime,
-    /// The member list that its promises rely on: those of a claim, or a warm one.
+    /// The member list that its promises rely on.
     pub(super) view: Option<Arc<View>>,
     pub(super) span: tracing::Span,
     /// Whether the nodes are known to have a large record, so that they may postpone an accept.
@@ -118,7 +118,7 @@ impl<K: Kind> RoundRunner<K> {
         drop(shard);
         let cluster = &*self.cluster;
         let unknown_since = changeset.unknown_since();
-        let Changeset { changes, warm, promises } = changeset;
+        let Changeset { changes, warm } = changeset;
         let key = RegisterKey::new(K::LETTER, name);
         let started = self.now();
         let is_crowded = is_crowded::<K>(&cluster.crowding, &key, started);
@@ -132,25 +132,20 @@ impl<K: Kind> RoundRunner<K> {
         mutant!(OfferPauses, let is_offered = false);
         let meter = self.meter();
         meter.changes.observe(changes.len());
-        if warm.is_some() || promises.is_some() {
+        if warm.is_some() {
             meter.warm.inc();
         }
         let span = round_span(changes.iter().map(|change| &change.span));
         let latest = changes.iter().map(|change| change.deadline).max().expect("a changeset is not empty");
         let (changes, callers): (Vec<_>, Vec<_>) =
             changes.into_iter().map(|change| (change.queued, (change.result, change.options))).unzip();
-        let size = promises.as_ref().map_or_else(|| cluster.size(), |promises| promises.view.list.size());
-        let view =
-            promises.as_ref().map(|promises| promises.view.clone()).or(current.filter(|_| warm.is_some()));
+        let view = current.filter(|_| warm.is_some());
         let replaces_large = warm.as_ref().is_some_and(|warm| warm.is_large());
-        let mut proposer = Proposer::<K>::new(key, size, cluster.proposer, changes, warm)
+        let mut proposer = Proposer::<K>::new(key, cluster.size(), cluster.proposer, changes, warm)
             .reading_first(reads_first)
             .with_right_of_way(is_offered);
         if let Some(first) = unknown_since {
             proposer = proposer.after_unknown(first);
-        }
-        if let Some(promises) = promises {
-            proposer = proposer.with_promises(promises);
         }
         let mut round = Box::new(Round {
             name: name.clone(),

@@ -37,7 +37,7 @@ function announce(key, record)
   announced[message] = true
   local kind, name, heard = sub(message, 1, 1), sub(message, 3), subscribers()
   if kind == 'q' or kind == 'f' and has_waiting_items(name) then
-    -- The record begins with its promise, which a claim has to outbid.
+    -- The record begins with its promise, which a lease has to outbid.
     call_idle(name, 1, record)
   end
   if kind == 'q' and heard.q then

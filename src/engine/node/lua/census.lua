@@ -1,7 +1,7 @@
 -- census and first_blocked: count and list the items of a queue.
 --
 -- Needs: sub, write_index, load, range, column_of, now_ms, scores_of, text, between
--- Needs: has_late_scores, score_in, visit_items, put_back_if_early, advance
+-- Needs: has_late_scores, score_in, visit_items, put_back_if_early, end_marks, advance
 -- Changes: operations
 
 local DUE_ERROR_MS = 1000
@@ -145,7 +145,8 @@ end
 -- the listed set may still lack members, [due time of a member, …]}.
 operations[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms, from_back)
   local set = INDEX_OF .. 'q:' .. queue
-  advance(queue, state == READY and math.max(limit, 1) or 1)
+  end_marks(set, false, '')
+  advance(queue, state == READY and math.max(limit, 1) or 1, -1)
   local function count(from, to)
     return redis.call('ZCOUNT', set, text(from), text(to, true))
   end

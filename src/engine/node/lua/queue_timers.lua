@@ -1,12 +1,12 @@
 -- Moves the items of a queue in its index when their delays, leases and marks end, and back if a clock was wrong
 -- (`docs/internals/design/clocks.md#indexes-and-measured-ages`).
 --
--- Needs: sub, spent, additions, number_in, state_of, times_in, is_damaged
+-- Needs: sub, find, spent, additions, number_in, state_of, times_in, is_damaged
 -- Needs: times_now, measured_left, removals, append, due_bytes, timed, score_of, write_index
 -- Needs: after_jump, checkpoints, range, column_of, visit_records
 -- Needs: now_ms, mark_score, scores_of, text, between, has_late_scores
 -- Changes: put_back, has_new_time
--- Offers: score_in, visit_items, review_put_back, put_back_if_early, advance
+-- Offers: score_in, visit_items, review_put_back, put_back_if_early, end_marks, advance
 
 -- The score of a member, or false. The server's ACL may forbid ZSCORE.
 function score_in(set, member)
@@ -188,24 +188,41 @@ local function end_leases(queue, set)
   return visited == #members and visited < MOVED_MAX
 end
 
--- Makes items ready whose delay, lease or mark has ended. Of delayed items, only the first `most` by
--- priority: the others stay where they are, and count as ready. The marks of the daemon `owner` with
--- scores below `used_from` end, too: it has already leased the items that it wanted. Returns the
--- milliseconds until the next item is due, or -1, and whether other daemons have marks, as 1 or 0.
-function advance(queue, most, owner, used_from)
-  local set = INDEX_OF .. 'q:' .. queue
-  local over, next_due, is_contended = mark_score(now_ms), rescore_some(queue, set) and 0 or -1, 0
-  local marks = between(set, -2 ^ 53, 0, MOVED_MAX)
+-- Makes items ready whose mark has ended. Unless `kept` is false, the marks of the daemon `owner` end too, except on
+-- the items whose places are in that string.
+--
+-- Returns the milliseconds until the next mark ends, or -1; whether other daemons have marks, as 1 or 0; and, for
+-- `kept`, the places of the items that are still marked.
+function end_marks(set, owner, kept)
+  local over, ends_in, is_contended, places = mark_score(now_ms), -1, 0, {}
+  local function is_over(score)
+    return score < over or score > over + MARK_MAX * TOKENS_PER_MS
+  end
+  -- With many daemons, a look at all marks would cost more than the rest of the claim.
+  local marks = between(set, -2 ^ 53, 0, kept and MOVED_MAX or FEW)
+  if not kept and #marks == 2 * FEW and is_over(tonumber(marks[2])) then
+    marks = between(set, -2 ^ 53, 0, MOVED_MAX)
+  end
   for i = 1, #marks, 2 do
-    local score = tonumber(marks[i + 1])
+    local score, place = tonumber(marks[i + 1]), sub(marks[i], 1, 11)
     local is_own = score % TOKENS_PER_MS == owner
-    if score < over or score > over + MARK_MAX * TOKENS_PER_MS or is_own and score < used_from then
+    if is_over(score) or is_own and kept and not find(kept, place, 1, true) then
       append(additions, set, '0', marks[i])
     else
       is_contended = is_own and is_contended or 1
-      next_due = next_due < 0 and math.floor((score - over) / TOKENS_PER_MS) or next_due
+      ends_in = ends_in < 0 and math.floor((score - over) / TOKENS_PER_MS) or ends_in
+      places[#places + 1] = place
     end
   end
+  return ends_in, is_contended, kept and table.concat(places) or ''
+end
+
+-- Makes items ready whose delay or lease has ended. Of delayed items, only the first `most` by priority: the others
+-- stay where they are, and count as ready. Returns the milliseconds until the next item is due, at most `next_due`.
+-- For both, -1 means never.
+function advance(queue, most, next_due)
+  local set = INDEX_OF .. 'q:' .. queue
+  next_due = rescore_some(queue, set) and 0 or next_due
   for state = DELAYED, LEASED do
     local from, to = scores_of(state)
     local first = between(set, from, to, 1)[2]
@@ -222,5 +239,5 @@ function advance(queue, most, owner, used_from)
     end
   end
   write_index()
-  return next_due, is_contended
+  return next_due
 end

@@ -11,8 +11,9 @@ use crate::node::incarnation_from_wire;
 use crate::node::key_loss::KeyLoss;
 use crate::node::keyspace::RECORD_PREFIX;
 use crate::node::operation::{
-    Answer, Backlog, Census, ClaimAnswer, DuePage, IdlePlace, Inventory, JoinState, NameList, PeerReport,
-    QueueSize, Record, RecordPage, RecordSummary, RegisterKey, ReportAnswer, Sighting, member_to_text,
+    Answer, Backlog, Census, ClaimAnswer, DuePage, IdlePlace, Inventory, ItemOrder, JoinState, NameList,
+    PeerReport, QueueSize, Record, RecordPage, RecordSummary, RegisterKey, ReportAnswer, Sighting,
+    member_to_text,
 };
 use crate::node::stopwatch::{ClockReading, Measure};
 use crate::types::ids::{Incarnation, NodeIndex, ProposerId};
@@ -251,7 +252,7 @@ fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, 
         LACKING_OF => Answer::Lacking(input.full_keys()?),
         PARTLY => Answer::Partly(input.number()? as usize),
         FORGOTTEN => Answer::Forgotten(input.number()?),
-        CLAIMED => Answer::Claimed(decode_claimed(input, now_us)?),
+        CLAIMED => Answer::Claimed(decode_claimed(input)?),
         IDLE_AT => Answer::Idle(decode_place(input)?),
         CENSUS_OF => Answer::Census(decode_census(input)?),
         SIZES_OF => {
@@ -300,13 +301,11 @@ fn decode_state(input: &mut Reader<'_>) -> Result<Option<RecordSummary>, Malform
     Ok(header.and_then(|header| decode_summary(header, is_guarded).ok()))
 }
 
-fn decode_claimed(input: &mut Reader<'_>, now_us: u64) -> Result<ClaimAnswer, Malformed> {
-    let items =
-        (0..input.array()? / 2).map(|_| Ok((input.member()?, decode_record(input.bytes()?, now_us).ok())));
-    let items = items.collect::<Result<Vec<_>, Malformed>>()?;
-    // Leave out damaged items; other nodes have them.
-    let items = items.into_iter().filter_map(|(member, record)| Some((member, record?))).collect();
-    let floor = input.ballot()?;
+fn decode_claimed(input: &mut Reader<'_>) -> Result<ClaimAnswer, Malformed> {
+    let items = (0..input.array()? / 2).map(|_| Ok((input.member()?, input.number()? as usize)));
+    let items = items.collect::<Result<_, Malformed>>()?;
+    let promised = Token::new(input.number()?).ok_or(Malformed("token expected"))?;
+    let marked = input.bytes()?.as_chunks().0.iter().copied().map(ItemOrder).collect();
     let next_due = input.signed()?;
     let next_due = u64::try_from(next_due).ok().map(Duration::from_millis);
     let contended = input.number()? != 0;
@@ -314,7 +313,8 @@ fn decode_claimed(input: &mut Reader<'_>, now_us: u64) -> Result<ClaimAnswer, Ma
     let age = input.number()?;
     let length = input.number()?;
     let overdue = (length > 0).then(|| [age, length].map(Duration::from_millis));
-    Ok(ClaimAnswer { items, floor, next_due, contended, is_cut_short, overdue, place: decode_place(input)? })
+    let place = decode_place(input)?;
+    Ok(ClaimAnswer { items, promised, marked, next_due, contended, is_cut_short, overdue, place })
 }
 
 fn decode_place(input: &mut Reader<'_>) -> Result<IdlePlace, Malformed> {

@@ -191,7 +191,12 @@ impl Operation {
                 out.code(CLAIM).bytes(claim.queue.as_bytes());
                 // A limit of zero would mean all.
                 out.number(claim.count.max(1) as u64).number(claim.bytes as u64);
-                out.millis(claim.mark).millis(claim.used).ballot(claim.ballot);
+                out.millis(claim.mark);
+                match &claim.ends_marks_except {
+                    Some(kept) => out.bytes(&kept.iter().flat_map(|place| place.0).collect::<Vec<_>>()),
+                    None => out.flag(false),
+                };
+                out.ballot(claim.caller);
                 out.bytes(claim.before.as_ref().map_or(&[], |before| &before.0)).idle(claim.idle);
                 CLAIM
             }

@@ -13,10 +13,10 @@ use std::time::Duration;
 use event_listener::EventListener;
 use futures::{FutureExt, select_biased};
 
-use super::claim::{ChosenItem, Claim, MARK_TTL, choose, order_time_ms, place_of, share_of};
+use super::claim::{Claim, order_time_ms, share_of};
 use super::dispatchers::{Candidates, Dispatchers};
 use super::findings::{Coverage, Findings, NextClaim};
-use crate::consensus::register::queue_claim::ClaimResult;
+use crate::consensus::register::queue_claim::{ClaimResult, ClaimedItem};
 use crate::consensus::register::{RegisterError, Subscription, Topic, Turn};
 use crate::node::operation::{IdlePlace, IdleTerms};
 use crate::queue::QueueOptions;
@@ -35,15 +35,15 @@ const LINGER: Duration = Duration::from_secs(5);
 const LEAVE_AFTER: Duration = Duration::from_millis(50);
 /// A claim that leaves ready items wakes this many daemons. So their number doubles with each round trip of a burst.
 const WAKES_MAX: usize = 2;
-/// A claim for one item finds at most one for each node that has answered.
-const SUBSTITUTES_MAX: usize = 4;
+/// No claim is made while so many claimed items are being leased. A claim may have to name them all.
+const LEASING_MAX: usize = 1_024;
 /// The longest pause after a failed claim, or while no item may be leased after a recovery.
 const FAILED_PAUSE: Duration = Duration::from_millis(250);
 /// When a delay or lease expires, the next claim follows within this time. The exact moment is
 /// random, so that daemons do not all claim at once.
 const AFTER_DUE: Duration = Duration::from_millis(10);
 
-/// In a queue with limits: the pause until the limiter has counted the items of the last claim.
+/// The pause until claimed items are leased, and counted by the limiter.
 const LEASING_PAUSE: Duration = Duration::from_millis(1);
 /// When to look whether the daemons that were claiming have left room.
 const ROOM_TAKEN_PAUSE: Duration = Duration::from_millis(50);
@@ -110,7 +110,7 @@ impl Dispatcher {
     /// Returns the event of the next change. `None` if the wait queue has ended.
     fn begin_look(&self) -> Option<EventListener> {
         self.all.wait_queues.with(&self.queue, |waiting| {
-            waiting.alarm.clear();
+            waiting.clear_alarm(self.all.items.now());
             waiting.wake.listen()
         })
     }
@@ -136,7 +136,7 @@ impl Dispatcher {
         let mut woken = woken.fuse();
         let next_reason = |waiting: &mut ItemWaitQueue| {
             let unsubscribe = waiting.hearing().is_subscribed().then(|| waiting.sharing.listens_until());
-            let at = waiting.alarm.at().into_iter().chain(unsubscribe).fold(until, Moment::min);
+            let at = waiting.alarm().into_iter().chain(unsubscribe).fold(until, Moment::min);
             (at, waiting.alarm_moved.listen())
         };
         while let Some((at, moved)) = all.wait_queues.with(&self.queue, next_reason)
@@ -171,10 +171,11 @@ impl Dispatcher {
         let now = self.all.items.now();
         let leave = |waiting: &mut ItemWaitQueue| {
             // A daemon that keeps putting claims again soon.
-            let ends_marks = !waiting.hearing().is_subscribed() && waiting.marks.take_spare(now);
+            let ends_marks = !waiting.hearing().is_subscribed() && waiting.marks.end_all(now);
             let was_listed = waiting.hearing().place() != IdlePlace::Absent;
             if was_listed {
                 waiting.set_place(IdlePlace::Absent, now);
+                waiting.audits.note_listed_everywhere(false);
             }
             (was_listed || ends_marks).then_some(ends_marks)
         };
@@ -216,11 +217,24 @@ impl Dispatcher {
             Err(next) => return next,
         };
         match claim.send(&all.items, &self.queue, deadline).await {
-            Ok((claimed, is_from_single_node)) => {
-                self.assign(claimed, is_from_single_node, &claim, asked, &options, admission)
+            Ok(Some(claimed)) => self.assign(claimed, &claim, asked, &options, admission),
+            Ok(None) => {
+                self.note_unanswered();
+                Next::Again
             }
-            Err(error) => self.fail(Some(error)),
+            Err(error) => {
+                self.note_unanswered();
+                self.fail(Some(error))
+            }
         }
+    }
+
+    /// The next claim asks all nodes, and ends the marks that this one may have left.
+    fn note_unanswered(&self) {
+        self.all.wait_queues.with(&self.queue, |waiting| {
+            waiting.marks.note_spare();
+            waiting.audits.request(Moment::ZERO);
+        });
     }
 
     /// How many items may be delivered. The error says what to do instead, if the limits allow none.
@@ -229,7 +243,7 @@ impl Dispatcher {
         if !options.is_limited() {
             return Ok(usize::MAX);
         }
-        if all.wait_queues.with(&self.queue, |waiting| waiting.marks.is_leasing()) == Some(true) {
+        if all.wait_queues.with(&self.queue, |waiting| waiting.marks.count_leasing() > 0) == Some(true) {
             return Err(Next::Sleep(LEASING_PAUSE));
         }
         let room = self.limits.room(options, all.leaser.limiter.wanted(&self.queue), deadline).await;
@@ -298,6 +312,7 @@ impl Dispatcher {
     fn prepare_claim(&self, now: Moment, room: usize, options: &QueueOptions) -> Result<Claim, Next> {
         let unix_ms = order_time_ms(self.all.items.cluster());
         let round_trip = self.all.items.cluster().round_trip();
+        let dealer = self.all.items.cluster().dealer();
         let mut queues = self.all.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Err(Next::Idle) };
         waiting.is_limited = options.is_limited();
@@ -307,7 +322,11 @@ impl Dispatcher {
         if wanted == 0 {
             return Err(Next::Idle);
         }
+        if waiting.marks.count_leasing() >= LEASING_MAX {
+            return Err(Next::Sleep(LEASING_PAUSE));
+        }
         if let Some(recent_until) = waiting.recently_empty_until(now)
+            && !waiting.audits.is_requested(now)
             && waiting.has_tried_all()
             && waiting.own.is_empty()
         {
@@ -325,63 +344,68 @@ impl Dispatcher {
             soon: self.all.idle_queues.soon(),
         };
         mutant!(ClaimsWakeNoDaemon, let idle = IdleTerms { wakes: 0, ..idle });
+        let is_audit = self.begins_audit(waiting, dealer, now);
+        let ends_marks = is_audit || waiting.marks.has_spare();
+        mutant!(MarksOutlastUse, let ends_marks = false);
         Ok(Claim {
             wanted,
-            from_single_node: waiting.marks.asks_single_node(now),
+            is_audit,
             changes: waiting.changes(),
-            oldest_claim: waiting.marks.oldest_claim(now, MARK_TTL),
+            ends_marks_except: ends_marks.then(|| waiting.marks.end_spare(now)),
             before,
             first_own: waiting.own.first(),
             idle,
         })
     }
 
+    /// Whether the claim that begins now asks all nodes.
+    fn begins_audit(&self, waiting: &mut ItemWaitQueue, dealer: Option<NodeIndex>, now: Moment) -> bool {
+        // A call that leaves without an item must not miss one that a quorum has.
+        let needs_quorum = waiting.has_last_try();
+        mutant!(DealerSaysEmpty, let needs_quorum = false);
+        let is_early = !waiting.has_tried_all() && waiting.audits.may_be_early(now);
+        let is_audit = needs_quorum || is_early || waiting.audits.is_due(dealer, now);
+        mutant!(NoAudits, let is_audit = needs_quorum || dealer.is_none());
+        if is_audit {
+            let half = self.all.poll_interval / 2;
+            waiting.audits.begin(now, now + half + self.all.items.runtime().entropy.jitter(half));
+        }
+        is_audit
+    }
+
     /// Assigns claimed items to the waiters, and notes what the claim says about the queue.
     fn assign(
         &self,
         claimed: ClaimResult,
-        is_from_single_node: bool,
         claim: &Claim,
         asked: Moment,
         options: &QueueOptions,
         admission: Option<Arc<Turn>>,
     ) -> Next {
         let all = &self.all;
-        let size = all.items.cluster().size();
-        let found = claimed.items.len();
-        let next_due = claimed.next_due;
-        let place = claimed.place;
-        let is_contended = claimed.contended;
-        // The first node decides between competing claims. In a late answer it may have chosen another item.
-        let lacks_deciding_answer = is_contended && found > 0 && claimed.first != NodeIndex(0);
-        let is_contested = claimed.is_contested(size);
-        let coverage = Coverage::of(found, claim.wanted, is_from_single_node || claimed.is_cut_short);
-        let places: Vec<_> = claimed.items.iter().map(|item| place_of(&item.member)).collect();
-        let mut chosen = choose(claimed, size.quorum());
-        if options.is_limited() {
-            chosen.truncate(claim.wanted);
-        }
-        let has_left_some = chosen.len() < found;
+        let ClaimResult { mut items, next_due, contended, is_cut_short, place, lacks_dealer } = claimed;
+        let found = items.len();
+        let coverage = Coverage::of(found, claim.wanted, is_cut_short);
 
         let mut queues = all.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Next::Idle };
         let now = all.items.now();
         waiting.last_error = None;
-        places.into_iter().flatten().for_each(|place| waiting.own.remove(place));
-        let in_use = Arc::new(());
-        waiting.marks.add_claim(asked, &in_use, has_left_some);
-        waiting.marks.note_contest(is_contested, is_from_single_node && coverage == Coverage::Full, now);
-        waiting.sharing.note_claimed(is_contended, found, now);
-        self.start_leasing(waiting, &mut chosen, options, &in_use, admission);
-        if has_left_some || !chosen.is_empty() || lacks_deciding_answer {
-            waiting.marks.note_spare(asked + MARK_TTL);
+        waiting.sharing.note_claimed(contended, found, now);
+        items.iter().for_each(|item| waiting.own.remove(item.place));
+        items.sort_by_key(|item| !waiting.audits.trusts(&item.nodes));
+        items.truncate(claim.wanted);
+        let mut items = VecDeque::from(items);
+        self.start_leasing(waiting, &mut items, options, admission);
+        let has_left_some = found > claim.wanted || !items.is_empty();
+        if has_left_some || lacks_dealer {
+            waiting.marks.note_spare();
         }
         let is_outdated = waiting.changes() != claim.changes;
-        // Items that are left to other daemons may stay. Own items don't wait for those.
-        if coverage == Coverage::Whole && chosen.is_empty() && (!has_left_some || claim.first_own.is_some()) {
+        if coverage == Coverage::Whole && !has_left_some {
             self.note_empty(waiting, claim, asked, next_due, options);
         }
-        waiting.set_place(place, asked);
+        waiting.note_claimed_place(place, claim.is_audit, asked);
         let findings = Findings {
             coverage,
             may_hide_items: claim.before.is_some()
@@ -437,33 +461,25 @@ impl Dispatcher {
         }
     }
 
-    /// Removes the first waiters from the queue, and starts to lease the first items for them.
-    /// Nodes can choose different items, so there may be more than were asked for. The next claim
-    /// finds the rest.
+    /// Removes the first waiters from the queue, and starts to lease the first items for them. Items are left if calls
+    /// have ended during the claim.
     fn start_leasing(
         &self,
         waiting: &mut ItemWaitQueue,
-        items: &mut VecDeque<ChosenItem>,
+        items: &mut VecDeque<ClaimedItem>,
         options: &QueueOptions,
-        claim: &Arc<()>,
         admission: Option<Arc<Turn>>,
     ) {
         while !items.is_empty() {
             let Some(waiter) = waiting.waiters.pop_front() else { break };
-            let count = share_of(&waiter, items);
-            for (order, id) in items.iter().take(count).filter_map(|chosen| parse_member(&chosen.item.member))
-            {
+            let items: Vec<_> = items.drain(..share_of(&waiter, items)).collect();
+            for (order, id) in items.iter().filter_map(|item| parse_member(&item.member)) {
                 waiting.own.note_leased(order, id);
             }
             let candidates = Candidates::Claimed {
-                items: items.drain(..count).collect(),
-                substitutes: if waiting.waiters.is_empty() {
-                    items.iter().take(SUBSTITUTES_MAX).cloned().collect()
-                } else {
-                    VecDeque::new()
-                },
+                in_use: waiting.marks.use_for(items.iter().map(|item| item.place)),
+                items,
                 options: options.clone(),
-                in_use: claim.clone(),
                 limits: options.is_limited().then(|| self.limits.clone()),
                 admission: admission.clone(),
             };

@@ -1,17 +1,16 @@
 //! [`Dispatchers`]: the shared state of all dispatchers, and the task that leases items for one waiter and
 //! delivers them.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::claim::ChosenItem;
 use super::{IdleQueues, Leaser, Leasing};
 use crate::consensus::register::Turn;
+use crate::consensus::register::queue_claim::ClaimedItem;
 use crate::queue::item::Items;
 use crate::queue::limiter::keeper::LimitKeeper;
 use crate::queue::settings::cache::OptionsCache;
-use crate::queue::waiting::{ItemWaitQueue, ItemWaitQueues, ItemWaiter, OwnItem};
+use crate::queue::waiting::{InUse, ItemWaitQueue, ItemWaitQueues, ItemWaiter, OwnItem};
 use crate::queue::{QueueOptions, Reserved};
 use crate::runtime::mutant;
 use crate::runtime::shutdown::Shutdown;
@@ -35,12 +34,9 @@ pub(super) enum Candidates {
     /// The same in a queue with limits, of which this daemon has a share.
     OwnInShare { leases: Vec<(ItemId, LeaseId)>, options: QueueOptions, limits: Arc<LimitKeeper> },
     Claimed {
-        items: Vec<ChosenItem>,
-        /// Tried one by one if none of the `items` is ready any more: a node that lags offers such items first.
-        substitutes: VecDeque<ChosenItem>,
+        items: Vec<ClaimedItem>,
         options: QueueOptions,
-        /// See [`Leasing::lease_claimed`].
-        in_use: Arc<()>,
+        in_use: InUse,
         limits: Option<Arc<LimitKeeper>>,
         /// See [`LimitKeeper::admit`].
         admission: Option<Arc<Turn>>,
@@ -98,22 +94,9 @@ impl Dispatchers {
                 limits.end_own(count);
                 self.deliver_own(queue, waiter, leased).await;
             }
-            Candidates::Claimed {
-                items,
-                mut substitutes,
-                options,
-                in_use,
-                limits,
-                admission: _admission,
-            } => {
-                let leasing = self.leasing(queue, &waiter, &options);
-                let mut leased = leasing.lease_claimed(items, &in_use, limits.as_ref()).await;
-                while leased.is_empty()
-                    && !waiter.answer.is_canceled()
-                    && let Some(item) = substitutes.pop_front()
-                {
-                    leased = leasing.lease_claimed(vec![item], &in_use, limits.as_ref()).await;
-                }
+            Candidates::Claimed { items, options, in_use, limits, admission: _admission } => {
+                let leased =
+                    self.leasing(queue, &waiter, &options).lease_claimed(&items, limits.as_ref()).await;
                 // Before the waiter has its answer, because it may ask for more items at once.
                 drop(in_use);
                 self.deliver(queue, waiter, leased).await;

@@ -9,7 +9,7 @@ use crate::node::operation::IdlePlace;
 pub enum Coverage {
     /// It found as many items as it wanted, so more are probably ready.
     Full,
-    /// It found fewer, but it asked a single node, or a search was cut short.
+    /// It found fewer, but a search was cut short.
     Partial,
     /// It found all that it asked for.
     Whole,

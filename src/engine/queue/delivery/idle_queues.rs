@@ -13,7 +13,7 @@ use crate::consensus::register::Leases;
 use crate::node::operation::{Answer, IdlePlace, IdleStanding, IdleTerms, Operation, RegisterKey};
 use crate::queue::item::Items;
 use crate::queue::waiting::{EMPTY_FOR_POLLS, ItemWaitQueue, ItemWaitQueues};
-use crate::runtime::mutant;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{NodeIndex, QueueName};
 use crate::types::kind::KIND_QUEUE;
 use crate::types::token::{Ballot, Token};
@@ -153,6 +153,8 @@ impl IdleQueues {
         for (queue, before) in queues.iter().zip(before) {
             let is_empty = occupied.as_ref().is_ok_and(|occupied| !occupied.contains(queue.as_str()));
             self.wait_queues.with(queue, |waiting| {
+                // The dealer may lack the items that another node has.
+                waiting.audits.set_regular(if is_empty { until } else { Moment::ZERO });
                 if !is_empty || !waiting.stays_empty(before, until) {
                     waiting.give_up_own();
                     waiting.wake.notify(1);

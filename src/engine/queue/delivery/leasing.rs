@@ -5,23 +5,19 @@ use std::time::Duration;
 
 use futures::future;
 
-use super::claim::{ChosenItem, MARK_TTL, order_time_ms};
+use super::claim::order_time_ms;
 use super::{IdleQueues, Returns};
 use crate::consensus::register::queue_claim::ClaimedItem;
-use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::{Leases, RegisterError};
 use crate::queue::heads::GroupHeads;
 use crate::queue::item::{GroupWork, Item, ItemAnswer, ItemChange, Items, name_of, parse_member};
 use crate::queue::limiter::Limiter;
 use crate::queue::limiter::keeper::LimitKeeper;
 use crate::queue::waiting::ItemWaitQueues;
-use crate::queue::{ConsumerName, ItemState, Leased, QueueOptions, Reserved};
+use crate::queue::{ConsumerName, Leased, QueueOptions, Reserved};
 use crate::runtime::shutdown::Shutdown;
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, LeaseId, QueueName};
-
-/// The longest pause before a contended item is read: other daemons may lease it in a moment.
-const CONTENDED_PAUSE: Duration = Duration::from_millis(8);
 
 pub struct Leaser {
     pub items: Items,
@@ -84,16 +80,39 @@ impl Leaser {
 }
 
 impl Leasing<'_> {
-    /// `claim` tells the wait queue that the claim which the items come from is in use. `limits` counts the items if
+    /// Leases the items that nodes have suggested, and notes how good the suggestions were. `limits` counts the items if
     /// the queue has limits.
     pub async fn lease_claimed(
         &self,
-        items: Vec<ChosenItem>,
-        claim: &Arc<()>,
+        items: &[ClaimedItem],
         limits: Option<&Arc<LimitKeeper>>,
     ) -> Vec<Reserved> {
-        let leases = items.into_iter().map(|chosen| self.lease_chosen(chosen, claim, limits));
-        future::join_all(leases).await.into_iter().flatten().collect()
+        let lease = async |item: &ClaimedItem| {
+            let (_, id) = parse_member(&item.member).ok_or(NotLeased::Taken)?;
+            let random = self.leaser.new_lease_id();
+            self.lease(id, limits.map_or(random, |limits| limits.lease_id(random)), limits).await
+        };
+        let results = future::join_all(items.iter().map(lease)).await;
+        let now = self.leaser.items.now();
+        self.leaser.wait_queues.with(self.queue, |waiting| {
+            for (item, result) in items.iter().zip(&results) {
+                match result {
+                    Ok(_) => {
+                        waiting.audits.note_outcome(&item.nodes, true);
+                        // The dealer may lack more.
+                        if item.is_stray {
+                            waiting.request_audit(now);
+                        }
+                    }
+                    Err(NotLeased::Taken) => {
+                        waiting.audits.note_outcome(&item.nodes, false);
+                        waiting.marks.note_not_ready(item.place, now);
+                    }
+                    Err(NotLeased::Other) => waiting.marks.note_spare(),
+                }
+            }
+        });
+        results.into_iter().flatten().collect()
     }
 
     /// Leases items that this daemon has put, each with its lease id. The puts have left promises for them.
@@ -107,7 +126,7 @@ impl Leasing<'_> {
         items: impl Iterator<Item = (ItemId, LeaseId)>,
         limits: Option<&Arc<LimitKeeper>>,
     ) -> Vec<Reserved> {
-        let leases = items.map(|(id, lease_id)| self.lease(id, lease_id, ChangeOptions::default(), limits));
+        let leases = items.map(|(id, lease_id)| self.lease(id, lease_id, limits));
         let results = future::join_all(leases).await;
         let Leaser { items, wait_queues, .. } = self.leaser;
         if results.iter().any(|result| matches!(result, Err(NotLeased::Taken))) {
@@ -121,37 +140,10 @@ impl Leasing<'_> {
         results.into_iter().flatten().collect()
     }
 
-    async fn lease_chosen(
-        &self,
-        chosen: ChosenItem,
-        claim: &Arc<()>,
-        limits: Option<&Arc<LimitKeeper>>,
-    ) -> Option<Reserved> {
-        let ClaimedItem { member, promised, outbid, .. } = chosen.item;
-        let (_, id) = parse_member(&member)?;
-        if chosen.is_contended && !self.is_still_ready(&id).await {
-            return None;
-        }
-        let is_prepared = promised.records.len() >= promised.view.list.size().quorum();
-        let options =
-            if outbid && !is_prepared { ChangeOptions::default() } else { ChangeOptions::promised(promised) };
-        let random = self.leaser.new_lease_id();
-        let lease_id = limits.map_or(random, |limits| limits.lease_id(random));
-        let leased = self.lease(id, lease_id, options, limits).await;
-        // The clocks of nodes may be ahead. Without their marks, they would offer the item again at once.
-        if let (Err(NotLeased::Taken), false) = (&leased, chosen.is_contended)
-            && let Some(waiting) = self.leaser.wait_queues.lock().get_mut(self.queue)
-        {
-            waiting.marks.keep(claim, MARK_TTL);
-        }
-        leased.ok()
-    }
-
     async fn lease(
         &self,
         id: ItemId,
         lease_id: LeaseId,
-        options: ChangeOptions,
         limits: Option<&Arc<LimitKeeper>>,
     ) -> Result<Reserved, NotLeased> {
         let Leaser { items, heads, returns, shutdown, .. } = self.leaser;
@@ -165,9 +157,7 @@ impl Leasing<'_> {
         let now_unix_ms = items.runtime().clock.wall_unix_ms();
         let change = ItemChange::Lease { lease_id, ttl, max_attempts, retention, consumer, now_unix_ms };
         let deadline = items.deadline();
-        let pending =
-            items.registers.enqueue_with(&name, change, options, deadline).map_err(|_| NotLeased::Other)?;
-        let committed = match items.registers.wait(pending, deadline).await {
+        let committed = match items.registers.change(&name, change, deadline).await {
             Ok(committed) => committed,
             Err(RegisterError::OutcomeUnknown) => {
                 returns.give_back(self.queue, &id, lease_id);
@@ -203,17 +193,6 @@ impl Leasing<'_> {
         }
         let from = committed.first_sent.expect("a change that leases an item was sent");
         Ok(reserved(id, *item, lease_id, ttl, Leases::valid_until(from, ttl)))
-    }
-
-    /// Reads an item that another daemon may be leasing. A read does not disturb that daemon.
-    async fn is_still_ready(&self, id: &ItemId) -> bool {
-        let items = &self.leaser.items;
-        let pause = items.runtime().entropy.jitter(CONTENDED_PAUSE);
-        items.runtime().sleep(pause).await;
-        let deadline = items.deadline();
-        let Ok(read) = items.registers.read(&name_of(self.queue, id), deadline).await else { return false };
-        read.value.must_pass_turn()
-            || read.value.item.is_some_and(|item| item.state(&read.ages) == ItemState::Ready)
     }
 }
 

@@ -7,23 +7,30 @@ use super::dispatchers::Dispatchers;
 use crate::node::keyspace::{DEPUTY_LETTER, WAKE_LETTER};
 use crate::node::operation::IdlePlace;
 use crate::queue::item::split;
-use crate::queue::waiting::{ItemWaitQueue, WakeUp};
+use crate::queue::waiting::{AUDIT_WAIT, ItemWaitQueue};
 use crate::runtime::mutant;
 use crate::types::ids::{NodeIndex, QueueName};
 use crate::types::kind::{KIND_ITEM, KIND_LIMITER};
 use crate::types::token::Token;
 
-/// After the first node's hint, a daemon waits for a quorum of them for this time and a round trip.
-const QUORUM_WAIT: Duration = Duration::from_millis(2);
 /// The deputy claims after this time and [`DEPUTY_ROUND_TRIPS`].
 const DEPUTY_WAIT: Duration = Duration::from_millis(20);
 /// By then the woken daemon has read the settings, and has claimed and leased the item.
 const DEPUTY_ROUND_TRIPS: u32 = 4;
 
+/// Why a node has chosen this daemon from an idle list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WakeUp {
+    /// It should claim now. Until then the node wakes it no more.
+    Chosen,
+    /// It should claim a little later, in case the chosen daemon is frozen.
+    Deputy,
+}
+
 /// What a node says about a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueHint<'a> {
-    /// It has chosen this daemon from the idle list. The token of the cause is the same at all nodes.
+    /// It has chosen this daemon from the idle list, because of a write or a claim with this token.
     WakeUp(WakeUp, Token),
     /// An item may be ready. The text is the id of the daemon that has changed it.
     Ready(&'a str),
@@ -68,50 +75,44 @@ impl Dispatchers {
     }
 
     fn on_wake_up(&self, node: NodeIndex, queue: &QueueName, wake_up: WakeUp, cause: Token) {
-        let is_taken =
-            self.wait_queues.with(queue, |waiting| self.take_wake_up(waiting, node, wake_up, cause));
-        if is_taken != Some(true) {
+        let cluster = self.items.cluster();
+        let is_dealer = cluster.dealer() == Some(node);
+        // Otherwise the lease would be outbid by the promise that the put has left.
+        cluster.tokens.observe(cause);
+        let has_waiters = self.wait_queues.with(queue, |waiting| {
+            waiting.own.note_token(cluster.next_ballot().token);
+            waiting.give_up_own();
+            if is_dealer {
+                self.follow_dealer(waiting, wake_up);
+            } else if wake_up == WakeUp::Chosen {
+                waiting.request_audit(self.items.now() + AUDIT_WAIT);
+            }
+            !waiting.waiters.is_empty()
+        });
+        if is_dealer && has_waiters != Some(true) {
             mutant!(WakeUpsNotPassedOn, return);
             self.idle_queues.pass_on(queue, node, cause);
         }
     }
 
-    /// Returns `false` if no call waits.
-    fn take_wake_up(
-        &self,
-        waiting: &mut ItemWaitQueue,
-        node: NodeIndex,
-        wake_up: WakeUp,
-        cause: Token,
-    ) -> bool {
-        let cluster = self.items.cluster();
-        if waiting.alarm.has_handled(wake_up, cause) {
-            return true;
-        }
-        // Otherwise the claim would be outbid by the promise that the put has left.
-        cluster.tokens.observe(cause);
-        waiting.own.note_token(cluster.next_ballot().token);
-        waiting.give_up_own();
-        if waiting.waiters.is_empty() || wake_up == WakeUp::Chosen {
-            waiting.set_place(IdlePlace::Absent, self.items.now());
-        }
-        if waiting.waiters.is_empty() {
-            return false;
-        }
+    fn follow_dealer(&self, waiting: &mut ItemWaitQueue, wake_up: WakeUp) {
+        let now = self.items.now();
         match wake_up {
+            _ if waiting.waiters.is_empty() => waiting.set_place(IdlePlace::Absent, now),
             WakeUp::Chosen => {
-                if self.count_hint(waiting, node) {
-                    waiting.alarm.note_handled(wake_up, cause);
-                }
+                waiting.set_place(IdlePlace::Absent, now);
+                waiting.set_alarm(now);
             }
             WakeUp::Deputy => {
-                mutant!(NoDeputy, return true);
-                waiting.set_place(IdlePlace::Front, self.items.now());
-                waiting.alarm.note_handled(wake_up, cause);
-                waiting.set_alarm(self.items.now() + DEPUTY_WAIT + cluster.round_trip() * DEPUTY_ROUND_TRIPS);
+                mutant!(NoDeputy, return);
+                waiting.set_place(IdlePlace::Front, now);
+                waiting.set_alarm(now + self.deputy_wait());
             }
         }
-        true
+    }
+
+    fn deputy_wait(&self) -> Duration {
+        DEPUTY_WAIT + self.items.cluster().round_trip() * DEPUTY_ROUND_TRIPS
     }
 
     /// This daemon has resumed the queue. It wakes a daemon from the idle list, whose claims wake further ones.
@@ -139,18 +140,11 @@ impl Dispatchers {
         });
     }
 
+    /// Only the dealer's announcement counts at once, because a claim would not find the item earlier.
     fn react_to_announcement(&self, waiting: &mut ItemWaitQueue, node: NodeIndex) {
         if !waiting.waiters.is_empty() {
-            self.count_hint(waiting, node);
+            let is_dealer = self.items.cluster().dealer() == Some(node);
+            waiting.set_alarm(self.items.now() + if is_dealer { Duration::ZERO } else { self.deputy_wait() });
         }
-    }
-
-    /// Sets the alarm. Returns whether a quorum has passed the hint on.
-    fn count_hint(&self, waiting: &mut ItemWaitQueue, node: NodeIndex) -> bool {
-        let cluster = self.items.cluster();
-        let has_quorum = waiting.alarm.count(node, cluster.size().quorum());
-        let pause = if has_quorum { Duration::ZERO } else { QUORUM_WAIT + cluster.round_trip() };
-        waiting.set_alarm(self.items.now() + pause);
-        has_quorum
     }
 }

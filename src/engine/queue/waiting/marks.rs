@@ -1,120 +1,119 @@
-//! [`Marks`]: the claims of one queue for which this daemon needs the nodes' marks
+//! [`Marks`]: the items of one queue on which this daemon needs the nodes' marks
 //! (`docs/internals/design/queues.md#marks`). Plain data.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use crate::node::operation::ItemOrder;
 use crate::runtime::{Moment, mutant};
 
-/// When several daemons have claimed the same items, they ask a single node for this long. It gives
-/// each item to one daemon only.
-const SINGLE_NODE_FOR: Duration = Duration::from_secs(2);
+/// How long a node marks a claimed item for this daemon. Longer than it takes to lease the item.
+pub const MARK_TTL: Duration = Duration::from_secs(1);
+/// The most items that keep their marks because they were not ready.
+const NOT_READY_MAX: usize = 512;
+
+/// The places of claimed items. They keep their marks for as long as this exists.
+pub type InUse = Arc<[ItemOrder]>;
 
 #[derive(Default)]
 pub struct Marks {
-    /// The oldest first.
-    claims: VecDeque<ClaimInUse>,
-    single_node_until: Moment,
-    /// Until then the nodes may have marks of this daemon on items that it has not leased.
-    spare_until: Moment,
-}
-
-/// A claim whose marks the nodes keep. All other marks of this daemon end with its next claim.
-/// Otherwise later items could overtake an item that a node has marked in an answer that came late
-/// or got lost.
-struct ClaimInUse {
-    /// Just before it was sent.
-    made: Moment,
-    /// Exists while the claimed items are being leased.
-    leasing: Weak<()>,
-    /// Some of its items were left to other daemons.
-    has_leftovers: bool,
+    leasing: Vec<Weak<[ItemOrder]>>,
+    /// Items that a node has suggested too early or too late, and when their marks end. Without these, it would suggest
+    /// them again at once.
+    not_ready: VecDeque<(ItemOrder, Moment)>,
+    /// The nodes may have other marks of this daemon, which hide items from all daemons.
+    has_spare: bool,
 }
 
 impl Marks {
-    /// Whether the next claim asks only one node.
-    pub fn asks_single_node(&self, now: Moment) -> bool {
-        now < self.single_node_until
+    /// These items are about to be leased.
+    pub fn use_for(&mut self, items: impl Iterator<Item = ItemOrder>) -> InUse {
+        let in_use = items.collect();
+        self.leasing.push(Arc::downgrade(&in_use));
+        in_use
     }
 
-    /// Notes whether another daemon has claimed the same items. A single node is enough while it fills the claims.
-    pub fn note_contest(&mut self, is_contested: bool, was_filled_by_one: bool, now: Moment) {
-        if is_contested {
-            self.single_node_until = now + SINGLE_NODE_FOR;
-        } else if !was_filled_by_one {
-            self.single_node_until = Moment::ZERO;
-        }
+    /// The number of claimed items that are being leased.
+    pub fn count_leasing(&mut self) -> usize {
+        self.leasing.retain(|items| items.strong_count() > 0);
+        self.leasing.iter().filter_map(Weak::upgrade).map(|items| items.len()).sum()
     }
 
-    /// Notes a claim whose items are being leased, for as long as `leasing` exists.
-    pub fn add_claim(&mut self, made: Moment, leasing: &Arc<()>, has_leftovers: bool) {
-        self.claims.push_back(ClaimInUse { made, leasing: Arc::downgrade(leasing), has_leftovers });
+    pub fn note_not_ready(&mut self, item: ItemOrder, now: Moment) {
+        self.not_ready.truncate(NOT_READY_MAX - 1);
+        self.not_ready.push_front((item, now + MARK_TTL));
     }
 
-    /// Lets the marks of a claim last until they expire, or until no call waits any more.
-    pub fn keep(&mut self, leasing: &Arc<()>, mark_ttl: Duration) {
-        let is_it = |claim: &&mut ClaimInUse| claim.leasing.ptr_eq(&Arc::downgrade(leasing));
-        for claim in self.claims.iter_mut().filter(is_it) {
-            claim.has_leftovers = true;
-            self.spare_until = self.spare_until.max(claim.made + mark_ttl);
-        }
+    /// A node may have marked items that this daemon has not leased.
+    pub fn note_spare(&mut self) {
+        self.has_spare = true;
     }
 
-    /// A claim may have marked more items than it has leased. The marks end at this moment.
-    pub fn note_spare(&mut self, until: Moment) {
-        self.spare_until = until;
+    pub fn has_spare(&self) -> bool {
+        self.has_spare
     }
 
-    /// Whether the daemon should end its marks now, because it has spare ones and needs no others. Says so once.
-    pub fn take_spare(&mut self, now: Moment) -> bool {
+    /// A claim ends the spare marks. Returns the items that keep theirs.
+    pub fn end_spare(&mut self, now: Moment) -> Vec<ItemOrder> {
+        self.has_spare = false;
+        self.not_ready.retain(|(_, until)| now < *until);
+        let mut kept: Vec<_> = self.not_ready.iter().map(|(item, _)| *item).collect();
+        self.leasing.iter().filter_map(Weak::upgrade).for_each(|items| kept.extend_from_slice(&items));
+        kept
+    }
+
+    /// No call waits. Whether the daemon should end all its marks now, because it has some and needs none. Says so once.
+    pub fn end_all(&mut self, now: Moment) -> bool {
         mutant!(SpareMarksStay, return false);
-        !self.is_leasing() && now < std::mem::take(&mut self.spare_until)
-    }
-
-    /// Whether claimed items are being leased.
-    pub fn is_leasing(&self) -> bool {
-        self.claims.iter().any(|claim| claim.leasing.strong_count() > 0)
-    }
-
-    /// When the oldest claim was made that is in use. Nodes drop all marks after `mark_ttl`.
-    pub fn oldest_claim(&mut self, now: Moment, mark_ttl: Duration) -> Option<Moment> {
-        self.claims.retain(|claim| {
-            now < claim.made + mark_ttl && (claim.has_leftovers || claim.leasing.strong_count() > 0)
-        });
-        self.claims.front().map(|claim| claim.made)
+        if self.count_leasing() > 0 {
+            return false;
+        }
+        let has_not_ready = std::mem::take(&mut self.not_ready).iter().any(|(_, until)| now < *until);
+        std::mem::take(&mut self.has_spare) || has_not_ready
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::token::Token;
 
     fn at(ms: u64) -> Moment {
         Moment::from_start(Duration::from_millis(ms))
     }
 
-    #[test]
-    fn kept_marks_are_spare_once_the_leasing_has_ended() {
-        let mut marks = Marks::default();
-        let leasing = Arc::new(());
-        marks.add_claim(at(0), &leasing, false);
-        marks.keep(&leasing, Duration::from_secs(1));
-        assert!(!marks.take_spare(at(10)));
-        drop(leasing);
-        assert!(marks.take_spare(at(60)), "the item stays hidden from other daemons");
+    fn item(number: usize) -> ItemOrder {
+        ItemOrder::new(0, Token::ZERO.plus(number as u64))
     }
 
     #[test]
-    fn oldest_claim_in_use_counts() {
-        let ttl = Duration::from_secs(1);
+    fn kept_marks_are_spare_once_the_leasing_has_ended() {
         let mut marks = Marks::default();
-        let (first, second) = (Arc::new(()), Arc::new(()));
-        marks.add_claim(at(0), &first, false);
-        marks.add_claim(at(100), &second, true);
-        assert_eq!(marks.oldest_claim(at(200), ttl), Some(at(0)));
-        drop((first, second));
-        assert_eq!(marks.oldest_claim(at(200), ttl), Some(at(100)), "other daemons have its leftovers");
-        assert_eq!(marks.oldest_claim(at(1_100), ttl), None, "its marks have expired");
+        let in_use = marks.use_for([item(1), item(2)].into_iter());
+        marks.note_not_ready(item(1), at(5));
+        assert!(!marks.end_all(at(10)));
+        drop(in_use);
+        assert!(marks.end_all(at(60)), "the item stays hidden from other daemons");
+        assert!(!marks.end_all(at(60)));
+    }
+
+    #[test]
+    fn only_items_in_use_keep_their_marks() {
+        let mut marks = Marks::default();
+        let in_use = marks.use_for([item(1)].into_iter());
+        marks.note_not_ready(item(2), at(100));
+        assert_eq!(marks.end_spare(at(200)), [item(2), item(1)]);
+        drop(in_use);
+        assert_eq!(marks.end_spare(at(200)), [item(2)]);
+        assert_eq!(marks.end_spare(at(1_100)), [], "its mark has expired");
+    }
+
+    #[test]
+    fn items_that_were_not_ready_have_a_limit() {
+        let mut marks = Marks::default();
+        (0..=NOT_READY_MAX).for_each(|number| marks.note_not_ready(item(number), at(0)));
+        let kept = marks.end_spare(at(0));
+        assert_eq!((kept.len(), kept.contains(&item(0))), (NOT_READY_MAX, false));
     }
 }

@@ -7,7 +7,7 @@ use event_listener::Event;
 use futures::channel::oneshot;
 
 use super::OwnItem;
-use super::alarm::Alarm;
+use super::audits::Audits;
 use super::hearing::Hearing;
 use super::marks::Marks;
 use super::own_items::{OwnItems, token_of};
@@ -31,7 +31,8 @@ pub struct ItemWaitQueue {
     pub waiters: VecDeque<ItemWaiter>,
     /// Wakes the dispatcher.
     pub wake: Event,
-    pub alarm: Alarm,
+    /// When the dispatcher acts on the hints of the nodes.
+    alarm: Option<Moment>,
     /// Tells the dispatcher that the alarm is earlier now.
     pub alarm_moved: Event,
     hearing: Hearing,
@@ -48,6 +49,7 @@ pub struct ItemWaitQueue {
     /// How often an item may have become ready.
     changes: u64,
     pub marks: Marks,
+    pub audits: Audits,
 }
 
 /// What this daemon knows about the ready items of a queue that it has not put itself.
@@ -163,9 +165,25 @@ impl ItemWaitQueue {
 
     /// Asks for a claim at this moment at the latest.
     pub fn set_alarm(&mut self, at: Moment) {
-        if self.alarm.set(at) {
+        if self.alarm.is_none_or(|before| at < before) {
+            self.alarm = Some(at);
             self.alarm_moved.notify(1);
         }
+    }
+
+    pub fn alarm(&self) -> Option<Moment> {
+        self.alarm
+    }
+
+    /// The dispatcher looks at the queue now. That serves all hints so far, but no audit that is due later.
+    pub fn clear_alarm(&mut self, now: Moment) {
+        self.alarm = self.audits.requested().filter(|at| now < *at);
+    }
+
+    /// Asks for a claim at all nodes, at this moment at the latest.
+    pub fn request_audit(&mut self, at: Moment) {
+        self.audits.request(at);
+        self.set_alarm(at);
     }
 
     pub fn hearing(&self) -> Hearing {
@@ -175,6 +193,18 @@ impl ItemWaitQueue {
     /// A node has told this daemon's place in the idle list.
     pub fn set_place(&mut self, place: IdlePlace, now: Moment) {
         self.set_hearing(self.hearing.with_place(place, now));
+    }
+
+    /// A claim has told this daemon's place in the dealer's list.
+    pub fn note_claimed_place(&mut self, place: IdlePlace, is_audit: bool, now: Moment) {
+        self.set_place(place, now);
+        let is_listed = place != IdlePlace::Absent;
+        if is_audit {
+            self.audits.note_listed_everywhere(is_listed);
+        } else if is_listed {
+            self.audits.note_listed_at_dealer(now);
+            self.audits.requested().into_iter().for_each(|at| self.set_alarm(at));
+        }
     }
 
     pub fn set_subscribed(&mut self, is_subscribed: bool) {

@@ -115,12 +115,12 @@ impl Chores {
             count: PASS,
             bytes: limits::BATCH_BYTES_MAX,
             mark,
-            used: mark,
-            ballot: self.registers.cluster().next_ballot(),
+            ends_marks_except: None,
+            caller: self.registers.cluster().next_ballot(),
             before: None,
             idle: IdleTerms::default(),
         };
-        let claimed = self.registers.claim(request, deadline).await.ok()?;
+        let claimed = self.registers.claim_at_all(request, deadline).await.ok()?;
         Some((claimed.items.iter().filter_map(|item| Chore::parse(&item.member)).collect(), claimed.next_due))
     }
 }

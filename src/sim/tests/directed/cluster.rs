@@ -112,6 +112,13 @@ impl Exchange {
     pub fn kind(&self) -> u8 {
         kind_of(&self.batch)
     }
+
+    /// Whether it has an operation with this code, which must not be one on a register.
+    pub fn has(&self, code: u8) -> bool {
+        self.batch.args[2 + self.batch.args[1].len()..]
+            .iter()
+            .any(|operation| operation.first() == Some(&code))
+    }
 }
 
 /// Tasks of a daemon, and the number of calls that it makes before it pauses.

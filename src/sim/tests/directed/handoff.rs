@@ -188,13 +188,13 @@ fn no_claim_right_after_an_empty_one() {
     let before = answered(&daemon);
     let _second = waiting(&cluster, &daemon);
     assert_eq!(answered(&daemon), before);
-    // A little later a new waiter claims again.
+    // A little later a new waiter claims again, at the dealer.
     cluster.advance(300);
-    assert_eq!(answered(&daemon) - before, 3);
+    assert_eq!(answered(&daemon) - before, 1);
     // A waiter whose wait ends before the next regular claim also claims at once.
     let before = answered(&daemon);
     let hasty = waiting_for(&cluster, &daemon, Duration::from_millis(100));
-    assert_eq!(answered(&daemon) - before, 3);
+    assert_eq!(answered(&daemon) - before, 1);
     cluster.advance(100);
     assert_eq!(hasty.ended().map(|items| items.expect("q nodes answer").len()), Some(0));
 }

@@ -35,6 +35,7 @@ mod contention;
 mod costs;
 mod daemons;
 mod damage;
+mod dealer;
 mod disk;
 mod due;
 mod effects;

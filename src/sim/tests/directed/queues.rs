@@ -17,7 +17,7 @@ use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::{GroupName, ItemId, ProposerId, QueueName};
 use majorityd_engine::types::token::Ballot;
 
-use super::cluster::{ACCEPT, CLAIM, Call, Daemon, EXACT, Link, TestCluster};
+use super::cluster::{ACCEPT, Call, Daemon, EXACT, Link, TestCluster};
 use super::nodes::{ScenarioResult, TestNodes, each_is_enough, fails_only_without, guarantee};
 
 pub fn queue() -> QueueName {
@@ -78,13 +78,6 @@ pub fn reserve(cluster: &TestCluster, daemon: &Daemon, ttl: u64) -> Option<Reser
     let reserving = reserving(cluster, daemon, ttl);
     cluster.advance(500);
     reserving.ended().expect("it is answered by now").expect("q nodes answer").pop()
-}
-
-/// Reserves one item. The call may fail.
-fn reserving_ended(cluster: &TestCluster, daemon: &Daemon) -> Result<Vec<Reserved>, QueueError> {
-    let reserving = reserving(cluster, daemon, 30);
-    cluster.advance(500);
-    reserving.ended().expect("it is answered by now")
 }
 
 pub fn ack(cluster: &TestCluster, daemon: &Daemon, item: &Reserved) -> Settled {
@@ -165,11 +158,6 @@ fn index_alone_grants_no_lease() {
 }
 
 #[test]
-fn claim_with_few_promises_asks_the_other_nodes() {
-    fails_only_without(Mutant::LeasesOnFewer, claimed_where_a_lease_was_missed);
-}
-
-#[test]
 fn new_lease_of_an_item_has_a_new_token() {
     fails_only_without(Mutant::ItemTokenStays, || {
         let cluster = cluster();
@@ -180,47 +168,6 @@ fn new_lease_of_an_item_has_a_new_token() {
         let other = reserve(&cluster, &a, 1).expect("the lease has expired");
         guarantee(one.token < other.token, "two leases of an item have the same fencing token")
     });
-}
-
-/// Two daemons claim at the same time. Each is the first at one of the nodes.
-fn crowd(cluster: &TestCluster, a: &Daemon, b: &Daemon) {
-    let late = [(a, 1), (a, 2), (b, 0), (b, 2)];
-    late.iter().for_each(|(daemon, node)| daemon.link_for(*node, CLAIM, Link::HoldRequest));
-    let both = [reserving(cluster, a, 30), reserving(cluster, b, 30)];
-    cluster.run_ready();
-    late.iter().for_each(|(daemon, node)| {
-        daemon.deliver_held(*node);
-        daemon.link_for(*node, CLAIM, Link::Open);
-    });
-    cluster.advance(500);
-    let items =
-        both.map(|reserving| reserving.ended().expect("it is answered by now").expect("q nodes answer"));
-    let ids: Vec<_> = items.iter().flatten().map(|item| &item.id).collect();
-    assert!(ids.len() < 2 || ids[0] != ids[1], "{ids:?}");
-}
-
-#[test]
-fn one_node_decides_between_competing_claims() {
-    let cluster = cluster();
-    let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
-    ["1", "2", "3", "4", "5", "6"].iter().for_each(|id| drop(put(&cluster, &a, id)));
-    crowd(&cluster, &a, &b);
-    // Claims now go to the first node only. Other operations go to all.
-    [1, 2].iter().for_each(|node| a.link_for(*node, CLAIM, Link::Cut));
-    assert!(reserve(&cluster, &a, 30).is_some());
-    // After a while all nodes are asked again.
-    cluster.advance(3_000);
-    assert!(reserving_ended(&cluster, &a).is_err());
-}
-
-#[test]
-fn silent_deciding_node_is_bypassed() {
-    let cluster = cluster();
-    let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
-    ["1", "2", "3", "4", "5", "6"].iter().for_each(|id| drop(put(&cluster, &a, id)));
-    crowd(&cluster, &a, &b);
-    a.link_for(0, CLAIM, Link::Cut);
-    assert!(reserve(&cluster, &a, 30).is_some());
 }
 
 // ---- items are done once

@@ -17,6 +17,7 @@
 //! lists of request ids overflow all the time. With `SIM_RESIZES=1`, an operator resizes the cluster in every run.
 //! With `SIM_POWER_CUTS=1`, every run has an [interrupted recovery](crate::power_cuts), as one in 25 has anyway.
 
+mod dealer;
 mod fleet;
 mod histories;
 mod mutants;

@@ -38,7 +38,6 @@ const FOUND_BY_SEEDS: &[Mutant] = &[
     Mutant::FenceIgnored,
     Mutant::FenceRefusesEqual,
     Mutant::IndexTrusted,
-    Mutant::LeasesOnFewer,
     Mutant::PutsAgain,
     Mutant::ItemTokenStays,
     Mutant::NotTheHighest,

@@ -17,6 +17,9 @@ use crate::world::daemon::{SimDaemon, TTL_MAX};
 use crate::world::network::NetworkFaults;
 
 pub const SECOND: Duration = Duration::from_secs(1);
+pub const MS: Duration = Duration::from_millis(1);
+/// The longest time between two polls, the time for which a poll leaves an item to others, and some round trips.
+pub const POLL: Duration = Duration::from_millis(3_300);
 pub const ROUND_TRIP: Duration = Duration::from_millis(1);
 const TIMEOUT: Duration = Duration::from_secs(600);
 

@@ -12,12 +12,8 @@ use majorityd_engine::runtime::mutant::{Mutant, switch_on};
 use majorityd_engine::types::ids::Key;
 use parking_lot::Mutex;
 
-use super::pods::{Pods, ROUND_TRIP, SECOND, queue};
+use super::pods::{MS, POLL, Pods, ROUND_TRIP, SECOND, queue};
 use crate::world::daemon::SimDaemon;
-
-const MS: Duration = Duration::from_millis(1);
-/// The longest time between two polls, the time for which a poll leaves an item to others, and some round trips.
-const POLL: Duration = Duration::from_millis(3_300);
 
 fn key() -> Key {
     Key::parse("app/count").expect("a good name")
@@ -75,7 +71,7 @@ fn check_costs(count: usize) {
     println!("{count} pods at rest: {at_rest:.0} batches a second");
     // The daemons on duty send about four a second each.
     assert!(at_rest <= 0.71 * count as f64 + 16.0, "idle pods ask too often");
-    for (per_second, batches_max) in [(1, 13.0), (20, 7.0)] {
+    for (per_second, batches_max) in [(1, 14.0), (20, 8.0)] {
         let cost = pods.cost(per_second, at_rest, || pods.put(1, Duration::ZERO));
         let delay = pods.take_longest_delay();
         println!("{per_second} jobs a second: {cost:.1?}, at most {delay:.1?} to the worker");
@@ -215,13 +211,10 @@ fn burst_reaches_all_pods() {
     };
     let delays: Vec<_> = (1..=20).map(burst).collect();
     println!("{delays:.0?}");
-    // Rarely, late answers leave marks that no daemon knows of. These end after a second.
-    let late = |delays: &[Duration]| delays.iter().filter(|delay| **delay > MS * 200).count();
-    assert!(late(&delays) <= 2, "the last job of many bursts was late");
-    for mutant in [Mutant::ClaimsWakeNoDaemon, Mutant::SpareMarksStay] {
-        let _out = switch_on(mutant);
-        assert!(late(&(1..=20).map(burst).collect::<Vec<_>>()) >= 10, "{mutant} makes few bursts slow");
-    }
+    let is_late = |delay: &Duration| *delay > MS * 100;
+    assert!(!delays.iter().any(is_late), "the last job of a burst was late");
+    let _out = switch_on(Mutant::ClaimsWakeNoDaemon);
+    assert!((1..=5).map(burst).all(|delay| is_late(&delay)), "bursts are quick without the rule");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Operations on queues: the sets that hold a queue's items on a node, `claim` and `census`.
 
+use std::collections::BTreeSet;
+
 use majorityd::node::operation::{
     Census, CensusRequest, ClaimAnswer, ClaimRequest, ForgetRequest, ItemOrder, MemberPosition,
     QueuePosition, RecordSummary, member_to_text, text_to_member,
@@ -51,8 +53,8 @@ fn claim_of(queue: &str, count: usize, ballot: Ballot) -> ClaimRequest {
         count,
         bytes: 1 << 20,
         mark: MARK,
-        used: 2 * MARK,
-        ballot,
+        ends_marks_except: None,
+        caller: ballot,
         before: None,
         idle: Default::default(),
     }
@@ -149,7 +151,7 @@ fn milliseconds(seconds: u64) -> u64 {
     (START + seconds) * 1_000
 }
 
-pub(super) async fn claim_prepares_first_ready_items_in_order(subject: &dyn Subject) {
+pub(super) async fn claim_marks_first_ready_items_in_order(subject: &dyn Subject) {
     let connection = super::member(subject).await;
     assert_eq!(connection.claim(claim(3, ballot(2, 1))).await.items, [], "there is no such queue");
     for (order, id) in [(7, "c"), (5, "z"), (6, "b"), (8, "a")] {
@@ -157,20 +159,7 @@ pub(super) async fn claim_prepares_first_ready_items_in_order(subject: &dyn Subj
     }
     let claimed = connection.claim(claim(3, ballot(9, 7))).await;
     assert_eq!(ids(&claimed), ["z", "b", "c"]);
-    assert_eq!((claimed.floor, claimed.contended), (Ballot::ZERO, false));
-    for (member, record) in &claimed.items {
-        let id = &member[ItemOrder::TEXT_LENGTH..];
-        assert_eq!((record.promise, record.ballot), (ballot(9, 7), ballot(1, 1)));
-        assert_eq!(record.value, format!("value of {id}"));
-        assert_eq!(connection.item(id).await.as_ref(), Some(record), "it is a promise");
-        let late = Accept { place: None, ..accept(item(id), ballot(8, 1), "late") };
-        assert_eq!(connection.run(Operation::Accept(Arc::new(late))).await, conflict(ballot(9, 7)));
-    }
-    assert_eq!(
-        connection.item("a").await.expect("stored").promise,
-        ballot(1, 1),
-        "the claim did not include it"
-    );
+    assert!(!claimed.contended);
     connection.stand(ballot(9, 7), 'l', 5, "z", Duration::from_secs(30)).await;
     assert_eq!(connection.counts().await, [3, 0, 1, 0, 0]);
 }
@@ -219,7 +208,7 @@ pub(super) async fn claims_are_limited(subject: &dyn Subject) {
         connection.ready(order, &format!("{order}")).await;
     }
     let some = connection.claim(ClaimRequest { bytes: 1, ..claim(5, ballot(2, 1)) }).await;
-    assert_eq!(ids(&some), ["0"], "at least one item is returned");
+    assert_eq!((ids(&some), some.is_cut_short), (vec!["0"], true), "at least one item is returned");
     let size = |id: &str| {
         let key = [RECORD_PREFIX.as_bytes(), item(id).as_bytes()].concat();
         match subject.dump().get(&key) {
@@ -322,44 +311,32 @@ pub(super) async fn daemon_can_reclaim_items_it_did_not_lease(subject: &dyn Subj
     for (order, id) in [(1, "a"), (2, "b"), (3, "c"), (4, "d")] {
         first.ready(order, id).await;
     }
-    let used = |seconds, request| ClaimRequest { used: Duration::from_secs(seconds), ..request };
+    let keeping = |items: &[usize], request| ClaimRequest {
+        ends_marks_except: Some(items.iter().copied().map(order).collect()),
+        ..request
+    };
     assert_eq!(ids(&first.claim(claim(1, ballot(5, 1))).await), ["a"]);
     assert_eq!(ids(&second.claim(claim(1, ballot(6, 2))).await), ["b"]);
-    subject.set_time(START + 2);
-    assert_eq!(
-        ids(&first.claim(used(3, claim(1, ballot(7, 1)))).await),
-        ["c"],
-        "both marks are still in use"
-    );
-    subject.set_time(START + 3);
-    assert_eq!(
-        ids(&first.claim(used(2, claim(9, ballot(8, 1)))).await),
-        ["a", "d"],
-        "only the second mark is still in use"
-    );
-    let all = first.claim(used(0, claim(9, ballot(9, 1)))).await;
+    assert_eq!(ids(&first.claim(keeping(&[1], claim(1, ballot(7, 1)))).await), ["c"]);
+    let some = first.claim(keeping(&[3], claim(9, ballot(8, 1)))).await;
+    assert_eq!(ids(&some), ["a", "d"], "only the second mark is still in use");
+    assert_eq!(BTreeSet::from_iter(some.marked), [order(2), order(3)].into());
+    let all = first.claim(keeping(&[], claim(9, ballot(9, 1)))).await;
     assert_eq!(
         (ids(&all), all.contended),
         (vec!["a", "c", "d"], true),
-        "all its own marks are ignored, but b is marked by another daemon"
+        "all its own marks have ended, but b is marked by another daemon"
     );
 }
 
-pub(super) async fn claim_shows_items_with_a_higher_promise(subject: &dyn Subject) {
+pub(super) async fn claim_shows_the_promise_to_outbid(subject: &dyn Subject) {
     let connection = super::member(subject).await;
     for (order, id) in [(1, "a"), (2, "b"), (3, "c")] {
         connection.ready(order, id).await;
     }
-    connection.run(Operation::Prepare { key: item("a"), ballot: ballot(9, 2), soft: false }).await;
-    // Like every prepare, a claim compares tokens only.
-    connection.run(Operation::Prepare { key: item("b"), ballot: ballot(5, 9), soft: false }).await;
+    connection.run(Operation::Prepare { key: item("b"), ballot: ballot(9, 2), soft: false }).await;
     let claimed = connection.claim(claim(3, ballot(5, 10))).await;
-    let promises: Vec<Ballot> = claimed.items.iter().map(|(_, record)| record.promise).collect();
-    assert_eq!(
-        (ids(&claimed), promises),
-        (vec!["a", "b", "c"], vec![ballot(9, 2), ballot(5, 9), ballot(5, 10)])
-    );
-    assert_eq!(connection.item("a").await.expect("stored").promise, ballot(9, 2));
+    assert_eq!((ids(&claimed), claimed.promised), (vec!["a", "b", "c"], ballot(9, 2).token));
     assert_eq!(connection.claim(claim(3, ballot(20, 1))).await.items, [], "all are marked");
     subject.set_time(START + 6);
     assert_eq!(ids(&connection.claim(claim(3, ballot(21, 1))).await), ["a", "b", "c"]);
@@ -468,7 +445,10 @@ pub(super) async fn due_items_are_ready_by_the_nodes_clock(subject: &dyn Subject
     let claimed = connection.claim(claim(9, ballot(5, 1))).await;
     assert_eq!((ids(&claimed), claimed.next_due), (vec!["delayed"], Some(Duration::from_millis(2_001))));
     // The record is unchanged. Whether the delay has ended is decided by consensus.
-    assert_eq!(claimed.items[0].1.place, place('w', 1, seconds(5)).map(Into::into));
+    assert_eq!(
+        connection.item("delayed").await.expect("stored").place,
+        place('w', 1, seconds(5)).map(Into::into)
+    );
     connection.stand(ballot(6, 1), 'l', 2, "leased", seconds(8)).await;
     subject.set_time(START + 9);
     assert_eq!(connection.claim(claim(9, ballot(7, 1))).await.items, [], "it was extended");
@@ -511,16 +491,6 @@ pub(super) async fn set_members_without_records_are_dropped(subject: &dyn Subjec
         [2, 0, 0, 1, 1],
         "stale members are removed, and wrong states corrected"
     );
-}
-
-pub(super) async fn claim_returns_the_floor(subject: &dyn Subject) {
-    let connection = super::member(subject).await;
-    connection.ready(1, "a").await;
-    subject.put(FLOOR_KEY.as_bytes(), floor_entry(ballot(5, 5)));
-    // The floor does not apply to existing records.
-    let claimed = connection.claim(claim(1, ballot(3, 1))).await;
-    assert_eq!((ids(&claimed), claimed.floor), (vec!["a"], ballot(5, 5)));
-    assert_eq!(connection.claim(claim_of("none", 1, ballot(4, 1))).await.floor, ballot(5, 5));
 }
 
 pub(super) async fn blocked_items_are_found_by_group_and_by_age(subject: &dyn Subject) {
@@ -669,7 +639,6 @@ pub(super) async fn queues_are_separate(subject: &dyn Subject) {
     for queue in ["job", "jobs:", "jobs"] {
         let claimed = connection.claim(claim_of(queue, 9, ballot(2, 1))).await;
         assert_eq!(ids(&claimed), ["s:x"]);
-        assert_eq!(claimed.items[0].1.value, queue);
     }
     assert_eq!(connection.counts().await[0], 1);
 }
@@ -754,7 +723,6 @@ pub(super) async fn merge_moves_items_and_restarts_their_times(subject: &dyn Sub
         panic!("a member serves")
     };
     assert_eq!(ids(&claimed), ["ready", "delayed"]);
-    assert!(claimed.items.iter().all(|(_, record)| record.copied), "a claim shows that it was copied");
 }
 
 pub(super) async fn done_items_are_guarded_until_retention_ends(subject: &dyn Subject) {
@@ -796,15 +764,13 @@ pub(super) async fn done_items_are_guarded_until_retention_ends(subject: &dyn Su
     assert_eq!(look().await[0], Some((false, true, false)));
 }
 
-pub(super) async fn claim_with_a_promise_counts_as_write(subject: &dyn Subject) {
+pub(super) async fn claim_changes_no_record(subject: &dyn Subject) {
     let connection = super::member(subject).await;
     connection.ready(1, "a").await;
-    let claim = |token| Operation::Claim(claim(1, ballot(token, 1)));
-    let writes = connection.writes(founding(), &[census_of('r', 1)]).await;
-    assert_eq!(writes, None, "a census changes no record");
-    let after = connection.writes(founding(), &[claim(2)]).await;
-    assert!(after.is_some());
-    assert_eq!(connection.writes(founding(), &[claim(3)]).await, None, "there was nothing to claim");
+    let before = connection.item("a").await;
+    let claim = Operation::Claim(claim(1, ballot(9, 1)));
+    assert_eq!(connection.writes(founding(), &[census_of('r', 1), claim]).await, None);
+    assert_eq!(connection.item("a").await, before);
 }
 
 pub(super) async fn occupied_queues_have_items_that_are_or_get_ready(subject: &dyn Subject) {

@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use super::super::Ages;
 use super::super::kind::Kind;
-use super::super::queue_claim::Promises;
 use super::round::{AgedFrom, ChangeOutcome, RoundChange, RoundResult, WarmPromise};
 use crate::consensus::comparison::{is_disputed, usable};
 use crate::consensus::machine::{Action, Context};
@@ -36,8 +35,6 @@ pub struct Proposer<K: Kind> {
     pub(super) proposer: ProposerId,
     pub(super) changes: Vec<RoundChange<K>>,
     pub(super) warm: Option<Box<WarmPromise<K::Value>>>,
-    /// Promises that a claim of queue items has got already.
-    pub(super) promises: Option<Promises>,
     /// An earlier round with an unknown outcome may have applied the changes, under this ballot or a later one.
     pub(super) unknown_since: Option<Ballot>,
     pub(super) phase: Phase<K>,

@@ -33,7 +33,6 @@ pub(super) mod tests;
 use std::time::Duration;
 
 use super::kind::Kind;
-use super::queue_claim::Promises;
 use crate::consensus::machine::{Action, Context, FreeMemory, Machine, NodeReply};
 use crate::node::operation::{Answer, RegisterKey, Urgency};
 use crate::runtime::{Moment, mutant};
@@ -65,7 +64,6 @@ impl<K: Kind> Proposer<K> {
             proposer,
             changes,
             warm,
-            promises: None,
             unknown_since: None,
             phase: Phase::Idle,
             sent: Vec::new(),
@@ -80,12 +78,6 @@ impl<K: Kind> Proposer<K> {
             adds: false,
             damaged: Vec::new(),
         }
-    }
-
-    /// Begins with the promises that a claim of queue items has got, instead of a prepare.
-    pub fn with_promises(mut self, promises: Promises) -> Self {
-        self.promises = Some(promises);
-        self
     }
 
     /// For changes that were tried before with an unknown outcome, under
@@ -184,9 +176,6 @@ impl<K: Kind> Machine for Proposer<K> {
     type Outcome = RoundResult<K>;
 
     fn start(&mut self, context: &Context<'_>) -> Step<K> {
-        if let Some(promises) = self.promises.take() {
-            return self.start_with_promises(promises, context);
-        }
         self.sent_at = context.now;
         let only_reads = self.reads_first || self.changes.iter().all(|queued| K::is_read(&queued.change));
         match self.start_warm(context) {

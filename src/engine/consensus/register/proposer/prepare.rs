@@ -3,7 +3,6 @@
 
 use super::super::agreement::agree;
 use super::super::kind::{Attempt, Kind};
-use super::super::queue_claim::Promises;
 use super::core::{MORE_ANSWERS_WAIT, Phase, Preparing, Proposer, Step};
 use super::round::{AgedFrom, AgreedValue, ChangeOutcome, RoundResult};
 use crate::consensus::comparison::is_disputed;
@@ -33,28 +32,6 @@ impl<K: Kind> Proposer<K> {
         self.adds = self.adds && !was_sent && (context.free_memory)() == FreeMemory::Quorum;
         self.phase = Phase::Preparing(Preparing::new(ballot, self.size));
         self.send(Operation::Prepare { key: self.key.clone(), ballot, soft })
-    }
-
-    /// Begins with the promises that a claim of queue items has got. If fewer than q nodes gave
-    /// one, all nodes are asked under the same ballot, and those that promised before promise
-    /// again.
-    pub(super) fn start_with_promises(&mut self, promises: Promises, context: &Context<'_>) -> Step<K> {
-        let Promises { ballot, records, floor, .. } = promises;
-        self.has_ballot = true;
-        let mut preparing = Preparing { floor, ..Preparing::new(ballot, self.size) };
-        let needed = self.size.quorum();
-        mutant!(LeasesOnFewer, let needed = 0);
-        if records.len() < needed || is_disputed(records.iter().map(|(_, record)| record)) {
-            self.sent_at = context.now;
-            self.phase = Phase::Preparing(preparing);
-            return Action::Send(Operation::Prepare { key: self.key.clone(), ballot, soft: false });
-        }
-        // No node is asked again, so none is outstanding.
-        for node in self.size.indexes() {
-            preparing.tally.count(node, records.iter().any(|(other, _)| *other == node));
-        }
-        self.phase = Phase::Preparing(Preparing { records, ..preparing });
-        self.on_promises(true, context)
     }
 
     /// `has_waited`: the time for further answers is over.

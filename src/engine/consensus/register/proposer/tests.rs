@@ -20,7 +20,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::super::kind::{Attempt, Kind, Publish, Verdict};
-use super::super::queue_claim::Promises;
 use super::{Cancellation, ChangeOutcome, Proposer, RoundChange, RoundResult, WarmPromise};
 use crate::consensus::machine::{Action, Context, FreeMemory, Machine, NodeReply};
 use crate::node::admission::{MemoryNeed, Needs};
@@ -640,68 +639,6 @@ fn read_lets_a_writer_finish_first() {
     bench.start();
     bench.reply(0, read(&new));
     assert_eq!(answers(&result_of(bench.reply(1, read(&new)))), [Some(2)], "the writer has finished");
-}
-
-/// Promises from these nodes for a claim with token 90.
-fn given(nodes: &[u8], record: &Record) -> Promises {
-    let list = crate::consensus::members::MemberList {
-        id: crate::types::ids::ClusterId(std::num::NonZeroU64::MIN),
-        entries: Vec::new(),
-        founding: false,
-        ttl_max_ms: 0,
-        leases: crate::consensus::members::LeaseLimits::default(),
-        recovery: None,
-        wait_ms: None,
-        loss: crate::consensus::members::RecoveryLoss::None,
-        before: Vec::new(),
-        level: crate::consensus::members::ClusterLevel::latest(),
-        servers: Default::default(),
-        absences: Vec::new(),
-        weak_disks: Vec::new(),
-    };
-    let view = std::sync::Arc::new(crate::consensus::members::View { vid: Ballot::ZERO, list, grants: true });
-    let records = nodes.iter().map(|node| (NodeIndex(*node), record.clone())).collect();
-    Promises { ballot: ballot(90, ME), records, floor: Ballot::ZERO, view }
-}
-
-fn after_claim(nodes: &[u8], record: &Record) -> Bench {
-    let bench = Bench::new(&[Append::One(2)]);
-    Bench { proposer: bench.proposer.with_promises(given(nodes, record)), ..bench }
-}
-
-#[test]
-fn claim_with_quorum_needs_no_prepare() {
-    let held = record(ballot(7, OTHER), ballot(7, OTHER), &[], &numbers(&[1]), Duration::ZERO);
-    let mut bench = after_claim(&[0, 2], &held);
-    let accept = accept_of(&bench.start());
-    assert_eq!((accept.ballot, accept.vid), (ballot(90, ME), ballot(90, ME)));
-    let expected = Numbers { numbers: vec![1, 2], stamp: Some(stamp(ballot(90, ME))) };
-    assert_eq!(accept.value, Appending::encode(&expected, Ballot::ZERO));
-    assert_eq!(answers(&result_of(bench.two_reply(&accepted()))), [Some(2)]);
-}
-
-#[test]
-fn claim_below_quorum_prepares_with_same_ballot() {
-    let held = record(ballot(7, OTHER), ballot(7, OTHER), &[], &numbers(&[1]), Duration::ZERO);
-    let mut bench = after_claim(&[2], &held);
-    assert_eq!(prepare_of(&bench.start()), (ballot(90, ME), false));
-    // The other nodes have a later value.
-    let later = record(ballot(80, OTHER), ballot(80, OTHER), &[], &numbers(&[1, 5]), Duration::ZERO);
-    let accept = accept_of(&bench.two_reply(&promised(later)));
-    let expected = Numbers { numbers: vec![1, 5, 2], stamp: Some(stamp(ballot(90, ME))) };
-    assert_eq!((accept.ballot, &accept.value), (ballot(90, ME), &Appending::encode(&expected, Ballot::ZERO)));
-}
-
-#[test]
-fn claim_retries_with_a_higher_ballot() {
-    let held = record(ballot(7, OTHER), ballot(7, OTHER), &[], &numbers(&[1]), Duration::ZERO);
-    let mut bench = after_claim(&[0, 1], &held);
-    accept_of(&bench.start());
-    assert!(matches!(bench.reply(0, conflict(95)), Action::Wait(None)));
-    assert!(matches!(bench.reply(1, conflict(95)), Action::Wait(_)));
-    assert!(matches!(bench.reply(2, conflict(95)), Action::Pause(_)));
-    let (next, soft) = prepare_of(&bench.wake());
-    assert!(next > ballot(95, OTHER) && !soft);
 }
 
 #[test]

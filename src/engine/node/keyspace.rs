@@ -28,7 +28,7 @@
 //! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back; under `QUEUE\x1f`, how many items with that score were right; under `QUEUE\x1f\x1f`, how far its ready items were checked (`lua/census.lua`) | `claim`, `census` | the same, `report`, a join |
 //! | `{majorityd}:i:t:REGISTER` | string | the daemons that take turns at a register (`lua/turns.lua`). May be absent | `turn` | `turn`, `report`, a join |
 //! | `{majorityd}:i:turns` | sorted set | those registers, scored by the second of their last use | the same | the same |
-//! | `{majorityd}:i:w:QUEUE` | sorted set | the idle list: the daemons that wait for items, scored by their [standing](super::operation::IdleStanding). May be absent | `claim`, `idle`, `occupied` | the same, `accept`, `report`, a join |
+//! | `{majorityd}:i:w:QUEUE` | sorted set | the idle list: the daemons that wait for items, scored by their [standing](super::operation::IdleStanding), or by the negative time when they were woken. May be absent | `claim`, `idle`, `occupied` | the same, `accept`, `report`, a join |
 //! | `{majorityd}:i:idle` | sorted set | those queues, scored by the minute of their last use | `claim`, `idle`, `occupied` | `report`, a join |
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
 //! | `{majorityd}:writes` | string | number of batches that changed a record, decimal | these batches | `begin_join` |

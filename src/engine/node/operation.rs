@@ -486,8 +486,9 @@ impl ItemOrder {
 /// Converts a member of a queue's index to text. On the nodes, the order is not in digits.
 pub fn member_to_text(member: &[u8]) -> String {
     let (order, id) = member.split_at(member.len().min(ItemOrder::default().0.len()));
-    let digits = order.iter().map(|byte| format!("{byte:02x}"));
-    digits.chain([String::from_utf8_lossy(id).into_owned()]).collect()
+    let number = order.iter().fold(0, |number, byte| number << 8 | u128::from(*byte));
+    let digits = format!("{number:032x}");
+    [&digits[digits.len() - 2 * order.len()..], &String::from_utf8_lossy(id)].concat()
 }
 
 /// Converts the output of [`member_to_text`] back.

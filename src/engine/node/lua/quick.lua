@@ -1,6 +1,6 @@
--- Reads the records of the first part, and decides the usual operations: an accept that the node has promised, and
--- the first accept of an item or first prepare of a register. The others are `left` to registers.lua, which decides
--- the same for these. Nothing is written yet.
+-- Reads the records of the first part, and decides the usual operations: an accept that the node has promised, the
+-- first accept of an item, and a higher prepare of a register without stamps. The others are `left` to registers.lua,
+-- which decides the same for these. Nothing is written yet.
 --
 -- Needs: byte, sub, head_of, now_us, now, codes, lowest_token, places, reminders, notes_garbage, shut
 -- Needs: score_at, wait_of, second_after
@@ -40,7 +40,7 @@ for i = 1, #codes do
   spent = spent + (raw and #raw or 0)
 
   local is_item, stamps = code % ANNOUNCED >= OF_ITEM, code % OF_ITEM
-  local is_usual_accept, old_state = false, 0
+  local is_usual_accept, is_usual_prepare, old_state = false, false, 0
   -- A stamp that the old record has must keep its time.
   if code >= ACCEPT and stamps ~= OTHER_STAMPS then
     if raw and #raw >= REST - 1 then
@@ -52,6 +52,13 @@ for i = 1, #codes do
     else
       -- No deleted record can have had a ballot of this batch.
       is_usual_accept = raw == false and is_item and floor_token < lowest_token
+    end
+  elseif code == PREPARE or code == SOFT_PREPARE then
+    if not raw then
+      is_usual_prepare = floor_token < head_of(argument, 1)
+    elseif byte(raw, VERSION) == FORMAT and sub(raw, STAMPS, REST - 1) == '\0\0' then
+      local promise = head_of(raw, 1)
+      is_usual_prepare = head_of(raw, BALLOT) <= promise and promise < head_of(argument, 1)
     end
   end
 
@@ -93,10 +100,10 @@ for i = 1, #codes do
       news = news or {}
       news[#news + 1] = i
     end
-  elseif (code == PREPARE or code == SOFT_PREPARE) and not raw and floor_token < head_of(argument, 1) then
-    local bare = argument .. NO_VALUE
-    answers[i] = { PROMISED, bare, floor }
-    changes[#changes + 1], changes[#changes + 2] = key, bare
+  elseif is_usual_prepare then
+    local promised = argument .. (raw and sub(raw, BALLOT) or NO_VALUE)
+    answers[i] = { PROMISED, promised, floor }
+    changes[#changes + 1], changes[#changes + 2] = key, promised
   else
     left = left or {}
     left[#left + 1] = i

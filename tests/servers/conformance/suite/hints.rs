@@ -137,27 +137,31 @@ pub(super) async fn put_wakes_the_first_idle_daemon_and_its_deputy(subject: &dyn
     }
     assert_eq!(enter(&writer, 3).await, Answer::Idle(IdlePlace::Behind));
     write(&writer, item(10)).await;
-    assert_eq!(idle_list(subject), [1, 4, 5, 6, 7]);
+    assert_eq!(idle_list(subject), [3, 1, 4, 5, 6, 7]);
     subject.set_full(false);
 
-    // Daemon 1 leaves the front. Then daemon 3 is full, and leaves one item.
-    writer.run(Operation::Accept(item(11).into())).await;
-    writer
-        .run(Operation::Idle {
-            queue: QUEUE.into(),
-            caller: ballot(1, 1),
-            terms: IdleTerms::default(),
-            ends_marks: false,
-        })
-        .await;
+    // The claim of daemon 3 will find this item, too. But it is full, and leaves one.
+    write(&writer, item(11)).await;
+    let leave = |daemon| Operation::Idle {
+        queue: QUEUE.into(),
+        caller: ballot(1, daemon),
+        terms: IdleTerms::default(),
+        ends_marks: false,
+    };
+    writer.run(leave(1)).await;
     writer.run(Operation::Claim(ClaimRequest { idle: terms(3), ..claim(1, ballot(20, 3)) })).await;
-    assert_eq!(idle_list(subject), [5, 6, 7]);
+    assert_eq!(idle_list(subject), [4, 5, 6, 7]);
+
+    // Daemon 4 does not claim, and daemon 5 leaves the front.
+    subject.set_time(START + 1);
+    writer.run(leave(5)).await;
+    assert_eq!(idle_list(subject), [6, 7]);
     let message = |letter, token| format!("{letter}:{}:{QUEUE}", ballot(token, 1).token.get());
     let expected = [
         vec![message('w', 10)],
-        vec![message('d', 10), message('d', 1), message('w', 20)],
+        vec![message('d', 10), message('w', 20)],
         vec![message('d', 20)],
-        vec![],
+        vec![message('d', 1)],
         vec![],
     ];
     for (listener, expected) in listeners.iter_mut().zip(expected) {

@@ -193,6 +193,11 @@ impl NodeTracker {
         self.report_damage(key, "it was found in a copy");
     }
 
+    /// Has the node's record of a register repaired, if it is outdated.
+    pub fn note_outdated(&self, key: &RegisterKey) {
+        self.misses().add(key);
+    }
+
     /// Notes that the node has probably missed an operation: it is not sent, or has no answer.
     pub fn skip(&self, operation: &Encoded) {
         if let Some(key) = operation.accepts() {

@@ -6,8 +6,8 @@
 
 -- One call passes over at most this many daemons that have died.
 local DEAD_MAX = 256
--- For this many milliseconds, the claim of a woken daemon is expected.
-local WOKEN_FOR = 20
+-- For this many milliseconds, the claim of a woken daemon is expected. Longer than it waits before an audit.
+local WOKEN_FOR = 250
 
 -- The id of the daemon in the ballot from `at` on, as text.
 function daemon_of(bytes, at)
@@ -28,7 +28,7 @@ end
 -- passed over, and its token is in the messages.
 --
 -- A woken daemon stays first until it claims, with the negative time as its score. It counts as woken for further items,
--- because its claim will find them.
+-- because its claim will find them. The deputy hears of each.
 function call_idle(queue, count, ballot)
   local list, rank, author, message = IDLE_OF .. queue, 0, nil, nil
   for _ = 1, DEAD_MAX do
@@ -42,9 +42,6 @@ function call_idle(queue, count, ballot)
       rank = rank + 1
     elseif math.abs(now_us / 1000 - woken_ms) < WOKEN_FOR then
       rank, count = rank + 1, count - 1
-      if count <= 0 and not message then
-        return
-      end
     else
       -- A daemon that has not followed its wake-up is dropped like one that has died.
       local heard = 0

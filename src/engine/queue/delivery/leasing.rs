@@ -9,6 +9,7 @@ use super::claim::order_time_ms;
 use super::{IdleQueues, Returns};
 use crate::consensus::register::queue_claim::ClaimedItem;
 use crate::consensus::register::{Leases, RegisterError};
+use crate::node::operation::RegisterKey;
 use crate::queue::heads::GroupHeads;
 use crate::queue::item::{GroupWork, Item, ItemAnswer, ItemChange, Items, name_of, parse_member};
 use crate::queue::limiter::Limiter;
@@ -17,7 +18,8 @@ use crate::queue::waiting::ItemWaitQueues;
 use crate::queue::{ConsumerName, Leased, QueueOptions, Reserved};
 use crate::runtime::shutdown::Shutdown;
 use crate::runtime::{Moment, mutant};
-use crate::types::ids::{ItemId, LeaseId, QueueName};
+use crate::types::ids::{ItemId, LeaseId, NodeIndex, QueueName};
+use crate::types::kind::KIND_ITEM;
 
 pub struct Leaser {
     pub items: Items,
@@ -107,12 +109,23 @@ impl Leasing<'_> {
                     Err(NotLeased::Taken) => {
                         waiting.audits.note_outcome(&item.nodes, false);
                         waiting.marks.note_not_ready(item.place, now);
+                        let outdated = item.nodes.iter().filter(|node| !waiting.audits.trusts(&[**node]));
+                        outdated.for_each(|node| self.repair(*node, item));
                     }
                     Err(NotLeased::Other) => waiting.marks.note_spare(),
                 }
             }
         });
         results.into_iter().flatten().collect()
+    }
+
+    /// The round has not repaired the node if two others were quicker, and it would suggest the item again and again.
+    fn repair(&self, node: NodeIndex, item: &ClaimedItem) {
+        if let Some((link, (_, id))) =
+            self.leaser.items.cluster().batcher(node).zip(parse_member(&item.member))
+        {
+            link.note_outdated(&RegisterKey::new(KIND_ITEM, &name_of(self.queue, &id)));
+        }
     }
 
     /// Leases items that this daemon has put, each with its lease id. The puts have left promises for them.

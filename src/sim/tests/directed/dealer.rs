@@ -24,9 +24,12 @@ fn with_consumer() -> (TestCluster, Daemon, Daemon) {
 
 /// Starts a reservation that waits.
 fn waiting(cluster: &TestCluster, daemon: &Daemon, max_items: usize) -> Reserving {
-    let wait = Duration::from_secs(9);
-    let request =
-        ReserveRequest { queue: queue(), max_items, lease_ttl: Some(wait * 6), wait, consumer: None };
+    waiting_for(cluster, daemon, max_items, Duration::from_secs(9))
+}
+
+fn waiting_for(cluster: &TestCluster, daemon: &Daemon, max_items: usize, wait: Duration) -> Reserving {
+    let lease_ttl = Some(Duration::from_secs(60));
+    let request = ReserveRequest { queue: queue(), max_items, lease_ttl, wait, consumer: None };
     let queues = daemon.queues.clone();
     let deadline = daemon.deadline();
     cluster.call(async move { queues.reserve(request, deadline).await })
@@ -60,6 +63,32 @@ fn waiting_consumer_asks_the_dealer_alone() {
     let waiter = waiting(&cluster, &consumer, 1);
     cluster.advance(10);
     assert_eq!((got(&waiter), asked(&cluster, CLAIM)), (vec!["a".to_owned()], vec![DEALER]));
+}
+
+#[test]
+fn item_of_a_cancelled_call_comes_next() {
+    fails_only_without(Mutant::MarksOutlastUse, || {
+        let (cluster, producer, consumer) = with_consumer();
+        let _puts = ["a", "b"].map(|id| putting(&cluster, &producer, id));
+        cluster.advance(10);
+        consumer.link_for(DEALER, CLAIM, Link::HoldReply);
+        waiting(&cluster, &consumer, 1).cancel(&cluster);
+        consumer.link_for(DEALER, CLAIM, Link::Open);
+        consumer.deliver_held(DEALER);
+        cluster.run_ready();
+        let next = waiting(&cluster, &consumer, 1);
+        cluster.advance(10);
+        guarantee(got(&next) == ["a"], "a later item has overtaken a marked one")
+    });
+}
+
+#[test]
+fn short_wait_without_a_quorum_is_not_answered_as_empty() {
+    let (cluster, _, consumer) = with_consumer();
+    [1, 2].into_iter().for_each(|node| cluster.stop(node));
+    let waiter = waiting_for(&cluster, &consumer, 1, Duration::from_millis(100));
+    cluster.advance(10_000);
+    assert!(matches!(waiter.ended(), Some(Err(_))));
 }
 
 #[test]
@@ -140,6 +169,20 @@ fn outdated_node_holds_up_no_item() {
             guarantee(rounds <= 10, &format!("an item has waited for {rounds} rounds"))
         });
     }
+}
+
+#[test]
+fn items_that_an_outdated_dealer_suggests_are_noted_for_repair() {
+    let (cluster, producer, consumer) = with_consumer();
+    put_many(&cluster, &producer, 30);
+    let other = cluster.daemon(3, EXACT);
+    other.link(DEALER, Link::Cut);
+    let _all = waiting(&cluster, &other, 30);
+    cluster.advance(10);
+    consumer.link_for(DEALER, PREPARE, Link::Cut);
+    assert_eq!(reserve(&cluster, &consumer, 60), None);
+    let (noted, _) = consumer.cluster.batchers()[0].take_misses();
+    assert_eq!(noted.len(), 23, "all from the eighth on");
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn slow_clock_does_not_delay_items() {
 
 #[test]
 fn late_claim_replies_hide_no_item() {
-    fails_only_without(Mutant::MarksOutlastUse, || {
+    each_is_enough(&[Mutant::MarksOutlastUse, Mutant::SpareMarksStay], || {
         let (cluster, producer) = with_queue();
         let daemon = cluster.daemon(2, EXACT);
         let mut got = Vec::new();

@@ -71,7 +71,7 @@ fn check_costs(count: usize) {
     println!("{count} pods at rest: {at_rest:.0} batches a second");
     // The daemons on duty send about four a second each.
     assert!(at_rest <= 0.71 * count as f64 + 16.0, "idle pods ask too often");
-    for (per_second, batches_max) in [(1, 14.0), (20, 8.0)] {
+    for (per_second, batches_max) in [(1, 14.0), (20, 8.5)] {
         let cost = pods.cost(per_second, at_rest, || pods.put(1, Duration::ZERO));
         let delay = pods.take_longest_delay();
         println!("{per_second} jobs a second: {cost:.1?}, at most {delay:.1?} to the worker");
@@ -149,8 +149,12 @@ fn resume_wakes_the_waiting_pods() {
 fn deputy_covers_for_a_frozen_pod() {
     let (usual, without) = delays(Mutant::NoDeputy, || {
         let pods = Pods::idle(4);
-        freeze(&pods, &pods.idle_list()[0], SECOND * 60);
-        pods.put(1, Duration::ZERO);
+        // Twice, because a poll may happen to find one job.
+        for _ in 0..2 {
+            freeze(&pods, &pods.idle_list()[0], SECOND * 2);
+            pods.put(1, Duration::ZERO);
+            pods.fleet.pass(POLL * 2);
+        }
         pods
     });
     assert!(usual <= MS * 50 && without > MS * 50, "only the deputy takes the job in time");

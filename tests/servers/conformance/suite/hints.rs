@@ -159,7 +159,7 @@ pub(super) async fn put_wakes_the_first_idle_daemon_and_its_deputy(subject: &dyn
     let message = |letter, token| format!("{letter}:{}:{QUEUE}", ballot(token, 1).token.get());
     let expected = [
         vec![message('w', 10)],
-        vec![message('d', 10), message('w', 20)],
+        vec![message('d', 10), message('d', 11), message('d', 1), message('w', 20)],
         vec![message('d', 20)],
         vec![message('d', 1)],
         vec![],

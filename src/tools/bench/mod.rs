@@ -80,8 +80,8 @@ pub struct BenchArgs {
     apart: bool,
 
     /// Number of items to put into each queue for `drain`
-    #[arg(long, default_value_t = 100_000, value_name = "N")]
-    backlog: usize,
+    #[arg(long, default_value_t = 100_000, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    backlog: u32,
 
     /// How long to measure
     #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = parse_duration)]
@@ -173,7 +173,7 @@ impl BenchArgs {
             names: self.names(),
             callers: u64::from(self.callers),
             payload: generator::payload(self.payload).into(),
-            backlog: self.backlog,
+            backlog: self.backlog as usize,
         };
         let channels = daemons.connect(self.connections as usize).await;
         let channels = channels.map_err(|error| Status::unavailable(chain(&error)))?;
@@ -342,6 +342,7 @@ mod tests {
             &["locks", "--callers", "0"],
             &["locks", "--connections", "0"],
             &["locks", "--names", "0"],
+            &["drain", "--backlog", "0"],
             &["locks", "--duration", "0s"],
             &["locks", "--rate", "0"],
             &["locks", "--rate", "nan"],

@@ -53,7 +53,7 @@ impl Operation {
 /// How long a caller waits for a lock or an item.
 const WAIT: Duration = Duration::from_secs(30);
 /// How long a caller waits for an item of a backlog.
-const BACKLOG_WAIT: Duration = Duration::from_secs(2);
+const BACKLOG_WAIT: Duration = Duration::from_secs(5);
 /// The most bytes of payloads in one put of a backlog.
 const BACKLOG_PUT_BYTES: usize = 1 << 20;
 /// The length of a lease. Short, so that locks are free again soon after a load test was killed.
@@ -136,7 +136,9 @@ pub(super) async fn clean_up(operation: Operation, target: &Target, channel: &Co
     for number in 0..target.names {
         let queue = target.name(number);
         let message = v1::DeleteQueueRequest { queue: queue.clone(), ..Default::default() };
-        if let Err(status) = queues.delete_queue(request(message, WAIT)).await {
+        if let Err(status) = queues.delete_queue(request(message, WAIT)).await
+            && reason(&status) != Some(Reason::NoSuchQueue)
+        {
             eprintln!("majorityd: can't delete the queue {queue:?}: {}", why(status));
         }
     }

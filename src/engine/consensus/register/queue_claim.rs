@@ -50,8 +50,7 @@ impl<K: Kind> Registers<K> {
     /// Claims items at the dealer alone. `None` if it does not answer in time.
     pub async fn claim_at_dealer(&self, request: ClaimRequest) -> Option<ClaimResult> {
         let cluster = self.cluster();
-        // Without a quorum, a caller must get that error, and not an empty answer.
-        let view = cluster.views.current().filter(|view| cluster.reachable() >= view.list.size().quorum())?;
+        let view = cluster.views.current()?;
         let dealer = cluster.dealer()?;
         let question = std::iter::once((dealer, Operation::Claim(request).encode()));
         let asking = pin!(cluster.ask_under(view.vid, question));

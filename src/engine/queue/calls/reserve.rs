@@ -40,8 +40,8 @@ impl Queues {
         self.wait_for_items(&request.queue, wanted, deadline).await
     }
 
-    /// Waits for items until there is one, or until `wanted.until`. If no claim has been made by
-    /// then, it waits for one, up to `deadline`: even the shortest wait tries once.
+    /// Waits for items until there is one, or until `wanted.until`. If no quorum has been asked by
+    /// then, it waits for that, up to `deadline`: even the shortest wait tries once.
     pub(super) async fn wait_for_items(
         &self,
         queue: &QueueName,
@@ -146,7 +146,7 @@ impl Queues {
                     let has_left =
                         self.wait_queues.with(queue, |waiting| waiting.time_out(waiter.id, may_stay));
                     if has_left != Some(true) && may_stay {
-                        // Items are being leased for it, or it has to wait for its first claim.
+                        // Items are being leased for it, or it has to wait for an audit.
                         limit = deadline;
                         continue;
                     }

@@ -21,6 +21,8 @@ pub struct Claim {
     pub is_audit: bool,
     /// Before the claim: see `ItemWaitQueue::changes`.
     pub changes: u64,
+    /// The same for `ItemWaitQueue::arrivals`.
+    pub arrivals: u64,
     /// See [`ClaimRequest::ends_marks_except`].
     pub ends_marks_except: Option<Vec<ItemOrder>>,
     /// Claim only items that come before this place: those from there on are this daemon's own.

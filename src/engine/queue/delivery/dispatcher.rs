@@ -187,9 +187,9 @@ impl Dispatcher {
     /// Claims as many items as the waiters want, and starts to lease them.
     async fn claim_for_waiters(&self) -> Next {
         let all = &self.all;
-        if all.wait_queues.lock().get(&self.queue).is_none_or(|waiting| waiting.waiters.is_empty()) {
-            return Next::Idle;
-        }
+        let arrivals =
+            |waiting: &mut ItemWaitQueue| (!waiting.waiters.is_empty()).then(|| waiting.arrivals());
+        let Some(arrivals) = all.wait_queues.with(&self.queue, arrivals).flatten() else { return Next::Idle };
         if all.leaser.leases.check_grants().is_err() {
             return self.fail(None);
         }
@@ -199,9 +199,9 @@ impl Dispatcher {
             Err(error) => return self.fail(Some(error)),
         };
         if options.is_paused {
-            return self.wait_for_room(all.poll_interval).await;
+            return self.wait_for_room(arrivals, all.poll_interval).await;
         }
-        let room = match self.room(&options, deadline).await {
+        let room = match self.room(&options, arrivals, deadline).await {
             Ok(room) => room,
             Err(next) => return next,
         };
@@ -209,7 +209,7 @@ impl Dispatcher {
         let admitted =
             if options.is_limited() && can_wait() { self.limits.admit(room).await } else { Ok(None) };
         let Ok(admission) = admitted.map(|turn| turn.map(Arc::new)) else {
-            return self.wait_for_room(ROOM_TAKEN_PAUSE).await;
+            return self.wait_for_room(arrivals, ROOM_TAKEN_PAUSE).await;
         };
         let asked = all.items.now();
         let claim = match self.prepare_claim(asked, room, &options) {
@@ -238,7 +238,7 @@ impl Dispatcher {
     }
 
     /// How many items may be delivered. The error says what to do instead, if the limits allow none.
-    async fn room(&self, options: &QueueOptions, deadline: Moment) -> Result<usize, Next> {
+    async fn room(&self, options: &QueueOptions, arrivals: u64, deadline: Moment) -> Result<usize, Next> {
         let all = &self.all;
         if !options.is_limited() {
             return Ok(usize::MAX);
@@ -257,7 +257,7 @@ impl Dispatcher {
         });
         if room.items == 0 {
             all.items.meter().limited.inc();
-            return Err(self.wait_for_room(room.wait.unwrap_or(CHECK_INTERVAL)).await);
+            return Err(self.wait_for_room(arrivals, room.wait.unwrap_or(CHECK_INTERVAL)).await);
         }
         match (room.items as usize).saturating_sub(leased.unwrap_or(0)) {
             0 => Err(Next::Again),
@@ -265,12 +265,12 @@ impl Dispatcher {
         }
     }
 
-    /// A pause or a limit allows no item, perhaps for the time `wait`. The idle list wakes one daemon for a
-    /// free permit, and only its front keeps timers. A daemon with a share looks after that by itself.
-    async fn wait_for_room(&self, wait: Duration) -> Next {
+    /// A pause or a limit allows no item for these `arrivals`, perhaps for the time `wait`. The idle list wakes one
+    /// daemon for a free permit, and only its front keeps timers. A daemon with a share looks after that by itself.
+    async fn wait_for_room(&self, arrivals: u64, wait: Duration) -> Next {
         let all = &self.all;
         let began = all.items.now();
-        let until = began + self.pause_waiters(wait);
+        let until = began + self.pause_waiters(arrivals, wait);
         let entry = |waiting: &mut ItemWaitQueue| {
             let is_idle = !waiting.waiters.is_empty() && !waiting.hearing().is_subscribed();
             is_idle.then_some(waiting.hearing())
@@ -351,6 +351,7 @@ impl Dispatcher {
             wanted,
             is_audit,
             changes: waiting.changes(),
+            arrivals: waiting.arrivals(),
             ends_marks_except: ends_marks.then(|| waiting.marks.end_spare(now)),
             before,
             first_own: waiting.own.first(),
@@ -362,10 +363,13 @@ impl Dispatcher {
     fn begins_audit(&self, waiting: &mut ItemWaitQueue, dealer: Option<NodeIndex>, now: Moment) -> bool {
         // A call that leaves without an item must not miss one that a quorum has.
         let needs_quorum = waiting.has_last_try();
-        mutant!(DealerSaysEmpty, let needs_quorum = false);
-        let is_early = !waiting.has_tried_all() && waiting.audits.may_be_early(now);
+        // That saves a claim if the audit would follow soon.
+        let is_near = waiting.needs_audit_before(now + self.all.idle_queues.soon())
+            || !waiting.has_tried_all() && waiting.audits.requested().is_some();
+        let is_early = is_near && waiting.audits.may_be_early(now);
         let is_audit = needs_quorum || is_early || waiting.audits.is_due(dealer, now);
         mutant!(NoAudits, let is_audit = needs_quorum || dealer.is_none());
+        mutant!(DealerSaysEmpty, let is_audit = waiting.audits.is_due(dealer, now));
         if is_audit {
             let half = self.all.poll_interval / 2;
             waiting.audits.begin(now, now + half + self.all.items.runtime().entropy.jitter(half));
@@ -420,6 +424,11 @@ impl Dispatcher {
         let next_claim = findings.next_claim();
         if next_claim != NextClaim::LookFurther {
             waiting.finish_claim();
+        }
+        let has_asked_quorum = claim.is_audit;
+        mutant!(DealerSaysEmpty, let has_asked_quorum = true);
+        if has_asked_quorum && coverage == Coverage::Whole && claim.before.is_none() {
+            waiting.refuse(claim.arrivals);
         }
         if waiting.waiters.is_empty() {
             return Next::Idle;
@@ -488,10 +497,11 @@ impl Dispatcher {
     }
 
     /// The queue is paused, or at its limit: calls wait as if it were empty. Returns the time until the next try.
-    fn pause_waiters(&self, length: Duration) -> Duration {
+    fn pause_waiters(&self, arrivals: u64, length: Duration) -> Duration {
         if let Some(waiting) = self.all.wait_queues.lock().get_mut(&self.queue) {
             waiting.last_error = None;
             waiting.finish_claim();
+            waiting.refuse(arrivals);
         }
         self.pause(Some(length))
     }
@@ -502,6 +512,7 @@ impl Dispatcher {
             waiting.last_error = error;
             waiting.note_change();
             waiting.finish_claim();
+            waiting.refuse(waiting.arrivals());
         }
         Next::Sleep(self.all.items.runtime().entropy.jitter(FAILED_PAUSE))
     }

@@ -32,9 +32,9 @@ impl Audits {
         self.regular <= now || self.is_requested(now) || !self.trusts(dealer.as_slice())
     }
 
-    /// Whether a claim that is needed anyway may stand in for the requested audit.
+    /// Whether an audit that is needed soon may be made now.
     pub fn may_be_early(&self, now: Moment) -> bool {
-        self.requested.is_some() && self.last + AUDIT_WAIT <= now
+        self.last + AUDIT_WAIT <= now
     }
 
     pub fn is_requested(&self, now: Moment) -> bool {

@@ -48,6 +48,10 @@ pub struct ItemWaitQueue {
     pub sharing: Sharing,
     /// How often an item may have become ready.
     changes: u64,
+    /// How often a waiter has come, or has come back.
+    arrivals: u64,
+    /// The waiters up to this arrival may leave without an item: a quorum has had none for them.
+    refused: u64,
     pub marks: Marks,
     pub audits: Audits,
 }
@@ -75,9 +79,11 @@ pub struct ItemWaiter {
     pub wanted: usize,
     /// The length of the leases; `None` for the default of the queue.
     pub lease_ttl: Option<Duration>,
-    /// A claim has been made for it since it came.
+    /// See [`ItemWaitQueue::arrivals`].
+    arrival: u64,
+    /// A claim has ended since it came, or just before.
     has_tried: bool,
-    /// It leaves after the next claim, also without an item.
+    /// It leaves as soon as it is refused.
     is_last_try: bool,
     /// When its wait ends.
     until: Moment,
@@ -108,8 +114,10 @@ impl ItemWaitQueue {
         // A wait that ends before the last claim is out of date gets a claim of its own.
         let has_tried = self.recently_empty_until(now).is_some_and(|recent_until| recent_until < until);
         let is_last_try = until <= now;
+        self.arrivals += 1;
         self.waiters.push_back(ItemWaiter {
             id,
+            arrival: self.arrivals,
             wanted: items,
             lease_ttl,
             consumer,
@@ -121,8 +129,10 @@ impl ItemWaitQueue {
         answer
     }
 
-    /// A waiter comes back without items. If its wait has ended meanwhile, it leaves after the next claim.
+    /// A waiter comes back without items. If its wait has ended meanwhile, it leaves after the next audit.
     pub fn put_first(&mut self, mut waiter: ItemWaiter, now: Moment) {
+        self.arrivals += 1;
+        waiter.arrival = self.arrivals;
         waiter.is_last_try |= waiter.until <= now;
         self.waiters.push_front(waiter);
     }
@@ -133,11 +143,12 @@ impl ItemWaitQueue {
     }
 
     /// Removes a waiter whose time is up. `false` if it stays: it is being served, or it `may_stay`
-    /// and no claim has been made for it. Then it gets the next claim.
+    /// and no quorum has been asked for it. Then it gets an audit.
     pub fn time_out(&mut self, id: u64, may_stay: bool) -> bool {
         let Some(at) = self.waiters.iter().position(|waiter| waiter.id == id) else { return false };
-        if may_stay && !self.waiters[at].has_tried {
+        if may_stay && self.waiters[at].arrival > self.refused {
             self.waiters[at].is_last_try = true;
+            self.wake.notify(1);
             return false;
         }
         self.waiters.remove(at).is_some()
@@ -148,14 +159,19 @@ impl ItemWaitQueue {
         self.waiters.iter().map(|waiter| waiter.wanted).sum()
     }
 
-    /// Whether a claim has been made for every waiter since it came.
+    /// Whether no waiter needs a claim of its own.
     pub fn has_tried_all(&self) -> bool {
-        self.waiters.iter().all(|waiter| waiter.has_tried)
+        self.waiters.iter().all(|waiter| waiter.has_tried && !waiter.is_last_try)
     }
 
-    /// Whether a waiter leaves after the next claim.
+    /// Whether a waiter leaves after the next audit.
     pub fn has_last_try(&self) -> bool {
         self.waiters.iter().any(|waiter| waiter.is_last_try)
+    }
+
+    /// Whether a wait ends before this moment, for which no quorum has been asked.
+    pub fn needs_audit_before(&self, moment: Moment) -> bool {
+        self.waiters.iter().any(|waiter| waiter.arrival > self.refused && waiter.until < moment)
     }
 
     /// Whether a waiter stays if the next claim finds nothing.
@@ -229,10 +245,21 @@ impl ItemWaitQueue {
         }
     }
 
-    /// A claim has ended. Waiters that wait only for one claim leave without an item. So do those whose
-    /// calls have ended while items were being leased for them, and that came back without any.
+    /// Take this number before the nodes are asked. Their answer says nothing to the waiters that come later.
+    pub fn arrivals(&self) -> u64 {
+        self.arrivals
+    }
+
+    /// There is no item for the waiters up to this arrival. Those whose wait has ended leave.
+    pub fn refuse(&mut self, arrivals: u64) {
+        self.refused = self.refused.max(arrivals);
+        self.waiters.retain(|waiter| !waiter.is_last_try || waiter.arrival > arrivals);
+    }
+
+    /// A claim has ended. Waiters leave whose calls have ended while items were being leased for them, and that came
+    /// back without any.
     pub fn finish_claim(&mut self) {
-        self.waiters.retain(|waiter| !waiter.is_last_try && !waiter.answer.is_canceled());
+        self.waiters.retain(|waiter| !waiter.answer.is_canceled());
         self.waiters.iter_mut().for_each(|waiter| waiter.has_tried = true);
     }
 
@@ -437,7 +464,7 @@ mod tests {
         for (back_ms, staying) in [(99, 1), (100, 0)] {
             let waiter = queue.waiters.pop_front().expect("it waits");
             queue.put_first(waiter, at(back_ms));
-            queue.finish_claim();
+            queue.refuse(queue.arrivals());
             assert_eq!(queue.waiters.len(), staying);
         }
     }
@@ -467,15 +494,18 @@ mod tests {
     }
 
     #[test]
-    fn short_wait_lasts_until_its_first_claim() {
+    fn wait_lasts_until_a_quorum_was_asked_for_it() {
         let mut queue = ItemWaitQueue::default();
+        let before = queue.arrivals();
         let mut answer = queue.add(1, wanted(1, 5), at(0));
-        assert!(!queue.time_out(1, true), "no claim has been made for it");
-        assert_eq!(answer.try_recv(), Ok(None));
         queue.finish_claim();
+        assert!(!queue.time_out(1, true), "only the dealer was asked");
+        queue.refuse(before);
+        assert_eq!(answer.try_recv(), Ok(None), "that audit had begun before the call came");
+        queue.refuse(queue.arrivals());
         assert!(answer.try_recv().is_err(), "the wait ends without an item");
         let _answer = queue.add(2, wanted(1, 5), at(0));
-        queue.finish_claim();
+        queue.refuse(queue.arrivals());
         assert!(queue.time_out(2, true) && queue.waiters.is_empty());
     }
 

@@ -85,20 +85,39 @@ fn item_of_a_cancelled_call_comes_next() {
 #[test]
 fn short_wait_without_a_quorum_is_not_answered_as_empty() {
     let (cluster, _, consumer) = with_consumer();
-    [1, 2].into_iter().for_each(|node| cluster.stop(node));
+    [1, 2].into_iter().for_each(|node| consumer.link(node, Link::HoldRequest));
     let waiter = waiting_for(&cluster, &consumer, 1, Duration::from_millis(100));
     cluster.advance(10_000);
     assert!(matches!(waiter.ended(), Some(Err(_))));
 }
 
 #[test]
-fn reserve_without_a_wait_finds_an_item_that_the_dealer_lacks() {
-    fails_only_without(Mutant::DealerSaysEmpty, || {
-        let (cluster, producer, consumer) = with_consumer();
-        producer.link(DEALER, Link::Cut);
-        let _put = putting(&cluster, &producer, "a");
-        guarantee(reserve(&cluster, &consumer, 60).is_some(), "a queue with an item seems empty")
-    });
+fn short_reserve_finds_an_item_that_the_dealer_lacks() {
+    for wait in [Duration::ZERO, Duration::from_millis(50)] {
+        fails_only_without(Mutant::DealerSaysEmpty, || {
+            let (cluster, producer, consumer) = with_consumer();
+            producer.link(DEALER, Link::Cut);
+            let _put = putting(&cluster, &producer, "a");
+            let waiter = waiting_for(&cluster, &consumer, 1, wait);
+            cluster.advance(100);
+            guarantee(got(&waiter) == ["a"], "a queue with an item seems empty")
+        });
+    }
+}
+
+#[test]
+fn reserve_that_comes_during_a_claim_gets_its_own() {
+    let (cluster, producer, consumer) = with_consumer();
+    let _puts = ["a", "b"].map(|id| putting(&cluster, &producer, id));
+    cluster.advance(10);
+    (0..3).for_each(|node| consumer.link_for(node, CLAIM, Link::HoldReply));
+    let calls = [(); 2].map(|()| reserving(&cluster, &consumer, 60));
+    for node in 0..3 {
+        consumer.link_for(node, CLAIM, Link::Open);
+        consumer.deliver_held(node);
+    }
+    cluster.advance(10);
+    assert_eq!(calls.each_ref().map(got), [["a"], ["b"]]);
 }
 
 #[test]

@@ -194,7 +194,7 @@ fn no_claim_right_after_an_empty_one() {
     // A waiter whose wait ends before the next regular claim also claims at once.
     let before = answered(&daemon);
     let hasty = waiting_for(&cluster, &daemon, Duration::from_millis(100));
-    assert_eq!(answered(&daemon) - before, 1);
+    assert_eq!(answered(&daemon) - before, 3);
     cluster.advance(100);
     assert_eq!(hasty.ended().map(|items| items.expect("q nodes answer").len()), Some(0));
 }

@@ -140,9 +140,9 @@ impl Caller {
                 succeeded = succeeded.max(ended);
             }
             // A closed loop counts a call at the time it ended: calls in flight at the start of the
-            // window make up for those in flight at its end.
+            // window make up for those in flight at its end. No failure may hide behind the end.
             let counted_at = if self.schedule.is_some() { due } else { ended };
-            if self.window.contains(counted_at) {
+            if self.window.contains(counted_at) || result.is_err() && self.window.contains(due) {
                 self.tally.count(ended.since(due), result);
             }
         }
@@ -244,9 +244,9 @@ mod tests {
     #[test]
     fn calls_are_counted_only_after_the_warm_up() {
         let outcome = outcome(&[10], 100, 1_000, None);
-        // 109 calls end before 1,100 ms, 9 of them before 100 ms; every tenth fails.
-        assert_eq!((outcome.done, outcome.failures(), outcome.missed), (90, 10, 0));
-        assert_eq!(outcome.failed["tenth"], 10);
+        // 109 calls end before 1,100 ms, 9 of them before 100 ms; every tenth fails, and so does the one in flight.
+        assert_eq!((outcome.done, outcome.failures(), outcome.missed), (90, 11, 0));
+        assert_eq!(outcome.failed["tenth"], 11);
         assert_eq!(outcome.per_second(), 90.0);
         // The histogram keeps three significant digits.
         assert_eq!(outcome.quantile(0.5).as_millis(), 10);

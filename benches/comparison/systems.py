@@ -140,9 +140,10 @@ class Starter:
                 [*user, programs / program, *words], cwd=folder, capture_output=True, text=True
             ).stdout
 
-        # The first plans are made for an empty table. Without the last setting, they would not use its index.
-        settings = ["listen_addresses=127.0.0.1", "unix_socket_directories=", "max_connections=200", "enable_seqscan=off"]
-        flags = [f"--{setting}" for setting in [*settings, "synchronous_standby_names=ANY 1 (*)"]]
+        # The first plans are made for an empty table. Without `enable_seqscan`, they would not use its index.
+        settings = ["listen_addresses=127.0.0.1", "unix_socket_directories=", "enable_seqscan=off"]
+        settings += ["max_connections=200", "synchronous_standby_names=ANY 1 (*)"]
+        flags = [f"--{setting}" for setting in settings]
         primary, servers = f"postgres://bench@127.0.0.1:{ports[0]}/postgres", list[Process]()
         for port in ports:
             data = str(folder / str(port))

@@ -11,7 +11,8 @@ local function first_ready(set, count, before)
   local members = range('ZRANGEBYSCORE', set, '0', '0', 'LIMIT', 0, count)
   if before ~= '' and #members > 0 then
     local rank = redis.call('ZCOUNT', set, '-inf', '0') - 1
-    local is_bound = sub(redis.call('ZRANGE', set, rank, rank)[1], 1, PRIORITY_LENGTH) == sub(before, 1, PRIORITY_LENGTH)
+    local last = redis.call('ZRANGE', set, rank, rank)[1]
+    local is_bound = sub(last, 1, PRIORITY_LENGTH) == sub(before, 1, PRIORITY_LENGTH)
     while is_bound and #members > 0 and not below(members[#members], before, #before) do
       members[#members] = nil
     end

@@ -27,8 +27,8 @@ end
 -- Wakes the first `count` daemons, and tells the next one that it is the deputy. `ballot` is the cause: its daemon is
 -- passed over, and its token is in the messages.
 --
--- A woken daemon stays first until it claims, with the negative time as its score. It counts as woken for further items,
--- because its claim will find them. The deputy hears of each.
+-- A woken daemon stays first until it claims, with the negative time as its score. It counts as woken for further
+-- items, because its claim will find them. The deputy hears of each.
 function call_idle(queue, count, ballot)
   local list, rank, author, message = IDLE_OF .. queue, 0, nil, nil
   for _ = 1, DEAD_MAX do

@@ -35,7 +35,7 @@ const LINGER: Duration = Duration::from_secs(5);
 const LEAVE_AFTER: Duration = Duration::from_millis(50);
 /// A claim that leaves ready items wakes this many daemons. So their number doubles with each round trip of a burst.
 const WAKES_MAX: usize = 2;
-/// No claim is made while so many claimed items are being leased. A claim may have to name them all.
+/// Claims pause while this many claimed items are being leased, because a claim may have to name them all.
 const LEASING_MAX: usize = 1_024;
 /// The longest pause after a failed claim, or while no item may be leased after a recovery.
 const FAILED_PAUSE: Duration = Duration::from_millis(250);

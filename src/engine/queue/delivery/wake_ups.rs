@@ -21,13 +21,13 @@ const DEPUTY_ROUND_TRIPS: u32 = 4;
 /// Why a node has chosen this daemon from an idle list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WakeUp {
-    /// It should claim now. Until then the node wakes it no more.
+    /// It should claim now. The node does not wake it again before that.
     Chosen,
     /// It should claim a little later, in case the chosen daemon is frozen.
     Deputy,
 }
 
-/// What a node says about a queue.
+/// A hint of a node about a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueHint<'a> {
     /// It has chosen this daemon from the idle list, because of a write or a claim with this token.

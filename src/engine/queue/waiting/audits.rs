@@ -9,7 +9,7 @@ use crate::types::ids::NodeIndex;
 /// How long a daemon with waiters may be missing from the idle lists of the other nodes. An audit enters it there, and
 /// the next put removes it, so a busy daemon would do little else with a much shorter time.
 pub const AUDIT_WAIT: Duration = Duration::from_millis(150);
-/// A node is doubted after so many suggestions in a row that were not ready. A few are lost races.
+/// A node counts as outdated after this many suggestions in a row that were not ready. A few may be lost races.
 const WRONG_MAX: u8 = 8;
 
 #[derive(Default)]

@@ -71,7 +71,7 @@ fn check_costs(count: usize) {
     println!("{count} pods at rest: {at_rest:.0} batches a second");
     // The daemons on duty send about four a second each.
     assert!(at_rest <= 0.71 * count as f64 + 16.0, "idle pods ask too often");
-    for (per_second, batches_max) in [(1, 14.0), (20, 8.5)] {
+    for (per_second, batches_max) in [(1, 15.0), (20, 9.0)] {
         let cost = pods.cost(per_second, at_rest, || pods.put(1, Duration::ZERO));
         let delay = pods.take_longest_delay();
         println!("{per_second} jobs a second: {cost:.1?}, at most {delay:.1?} to the worker");

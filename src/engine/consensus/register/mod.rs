@@ -48,6 +48,7 @@ pub use super::ages::Ages;
 pub use super::subscription::Subscription;
 pub use super::turn::{Turn, URGENT_WAIT_MAX};
 pub use crate::node::admission::{MemoryNeed, RECORD_BYTES, SMALL_RECORD_BYTES};
+pub use crate::node::keyspace::{DEPUTY_LETTER, WAKE_LETTER};
 pub use crate::node::topic::Topic;
 pub use crate::types::kind::StampKind;
 pub use cancellation::Cancellation;

@@ -4,7 +4,7 @@
 --
 -- Needs: byte, sub, head_of, now_us, now, floor, below, guard_of, stamps_in, time_of, is_damaged
 -- Needs: after_jump, time_now, record_now, move
--- Offers: times_of, is_guarded, prepare, on_register
+-- Offers: times_of, is_guarded, on_register
 
 -- Whether a ballot for a key without a record must be refused. Only the token is compared, so that
 -- no token is used twice.
@@ -72,7 +72,7 @@ end
 --
 -- Answers: {PROMISED, record, floor}, also if repeated; {HELD, record} without a promise, if the
 -- prepare is soft and the record is guarded; or {CONFLICT, promise}.
-function prepare(raw, ballot, is_soft)
+local function prepare(raw, ballot, is_soft)
   if not raw then
     if is_forgotten(ballot) then
       return { CONFLICT, floor }

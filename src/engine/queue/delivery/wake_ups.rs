@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::dispatchers::Dispatchers;
-use crate::node::keyspace::{DEPUTY_LETTER, WAKE_LETTER};
+use crate::consensus::register::{DEPUTY_LETTER, WAKE_LETTER};
 use crate::node::operation::IdlePlace;
 use crate::queue::item::split;
 use crate::queue::waiting::{AUDIT_WAIT, ItemWaitQueue};

@@ -1162,6 +1162,12 @@ mutants! {
     /// A `Reserve` that does not wait believes the dealer that the queue is empty.
     /// See `docs/internals/design/queues.md#audits`.
     DealerSaysEmpty = "dealer-says-empty",
+    /// A `Reserve` whose deadline comes before the answers of a quorum says that the queue is empty.
+    /// See `docs/internals/design/queues.md#audits`.
+    DeadlineSaysEmpty = "deadline-says-empty",
+    /// An audit does not look behind the items that the dealer has marked, and misses one that the dealer lacks.
+    /// See `docs/internals/design/queues.md#audits`.
+    MarksFillAudits = "marks-fill-audits",
     /// An audit takes the items that the dealer has given to other daemons, and defeats their ballots. Liveness only.
     /// See `docs/internals/design/queues.md#audits`.
     AuditsIgnoreMarks = "audits-ignore-marks",

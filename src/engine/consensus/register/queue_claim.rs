@@ -70,7 +70,7 @@ impl<K: Kind> Registers<K> {
     /// [`RegisterError::NoQuorum`]. Some nodes may have marked items all the same.
     pub async fn claim_at_all(
         &self,
-        request: ClaimRequest,
+        mut request: ClaimRequest,
         deadline: Moment,
     ) -> Result<ClaimResult, RegisterError> {
         let cluster = self.cluster();
@@ -80,8 +80,19 @@ impl<K: Kind> Registers<K> {
             let has_dealer = answers.iter().any(|(node, _)| Some(*node) == dealer);
             if has_dealer { Duration::ZERO } else { cluster.dealer_lag_max() }
         };
-        let answers = self.ask_by_node(&Operation::Claim(request), pick, wait, deadline).await?;
-        Ok(merge(answers, cluster.dealer(), cluster.size().quorum()))
+        let wanted = request.count;
+        loop {
+            let answers = self.ask_by_node(&Operation::Claim(request.clone()), pick, wait, deadline).await?;
+            let longest = answers.iter().map(|(_, claimed)| claimed.items.len()).max().unwrap_or(0);
+            let marked = answers.iter().map(|(_, claimed)| claimed.marked.len()).max().unwrap_or(0);
+            let merged = merge(answers, cluster.dealer(), cluster.size().quorum());
+            mutant!(MarksFillAudits, return Ok(merged));
+            if longest < request.count || merged.items.len() >= wanted {
+                return Ok(merged);
+            }
+            // Items that the dealer has marked have filled an answer. Behind them may be one that it lacks.
+            request.count = (wanted + marked).max(request.count + 1);
+        }
     }
 }
 

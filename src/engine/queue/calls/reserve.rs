@@ -5,6 +5,7 @@
 //! came too late are given back.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::channel::oneshot;
 use futures::future::{self, Either};
@@ -13,9 +14,12 @@ use crate::consensus::register::RegisterError;
 use crate::queue::delivery::{Leasing, Returns};
 use crate::queue::waiting::Wanted;
 use crate::queue::{QueueError, Queues, ReserveRequest, Reserved};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 use crate::types::limits;
+
+/// A wait that lasts as long as its call ends a fifth earlier, but at most this much, to leave time for an audit.
+const AUDIT_BEFORE_DEADLINE: Duration = Duration::from_millis(250);
 
 impl Queues {
     /// Leases items. Waits for the first one for up to `request.wait`, but never past `deadline`.
@@ -31,11 +35,13 @@ impl Queues {
     ) -> Result<Vec<Reserved>, QueueError> {
         self.check_open()?;
         self.leases.check_grants()?;
+        let now = self.items.now();
+        let early = (deadline.since(now) / 5).min(AUDIT_BEFORE_DEADLINE);
         let wanted = Wanted {
             items: request.max_items.clamp(1, limits::BATCH_ITEMS_MAX),
             lease_ttl: request.lease_ttl,
             consumer: request.consumer,
-            until: self.items.now() + request.wait,
+            until: (now + request.wait).min(deadline - early),
         };
         self.wait_for_items(&request.queue, wanted, deadline).await
     }
@@ -128,7 +134,7 @@ impl Queues {
         deadline: Moment,
     ) -> Result<Vec<Reserved>, QueueError> {
         let queue = waiter.queue;
-        let mut limit = if until <= started { deadline } else { until.min(deadline) };
+        let mut limit = if until <= started { deadline } else { until };
         loop {
             if self.shutdown.has_begun() {
                 return Err(QueueError::ShuttingDown);
@@ -141,20 +147,17 @@ impl Queues {
                     return self.check_open().and_then(|()| self.no_items(queue, started));
                 }
                 Either::Right((Either::Right(_), _)) => {}
-                Either::Right((Either::Left(_), _)) => {
-                    let may_stay = limit < deadline;
-                    let has_left =
-                        self.wait_queues.with(queue, |waiting| waiting.time_out(waiter.id, may_stay));
-                    if has_left != Some(true) && may_stay {
-                        // Items are being leased for it, or it has to wait for an audit.
-                        limit = deadline;
-                        continue;
+                Either::Right((Either::Left(_), _)) if limit < deadline => {
+                    if self.wait_queues.with(queue, |waiting| waiting.time_out(waiter.id)) == Some(true) {
+                        return self.no_items(queue, started);
                     }
-                    // Items may have come at the last moment.
-                    return match waiter.answer.try_recv() {
-                        Ok(Some(items)) => Ok(items),
-                        Ok(None) | Err(_) => self.no_items(queue, started),
-                    };
+                    // Items are being leased for it, or it has to wait for an audit.
+                    limit = deadline;
+                }
+                Either::Right((Either::Left(_), _)) => {
+                    mutant!(DeadlineSaysEmpty, return self.no_items(queue, started));
+                    let late = RegisterError::DeadlineExceeded { waited: self.items.now().since(started) };
+                    return self.no_items(queue, started).and(Err(late.into()));
                 }
             }
         }

@@ -142,11 +142,11 @@ impl ItemWaitQueue {
         self.waiters.retain(|waiter| waiter.id != id);
     }
 
-    /// Removes a waiter whose time is up. `false` if it stays: it is being served, or it `may_stay`
-    /// and no quorum has been asked for it. Then it gets an audit.
-    pub fn time_out(&mut self, id: u64, may_stay: bool) -> bool {
+    /// Removes a waiter whose time is up. `false` if it stays: it is being served, or no quorum has been
+    /// asked for it. Then it gets an audit.
+    pub fn time_out(&mut self, id: u64) -> bool {
         let Some(at) = self.waiters.iter().position(|waiter| waiter.id == id) else { return false };
-        if may_stay && self.waiters[at].arrival > self.refused {
+        if self.waiters[at].arrival > self.refused {
             self.waiters[at].is_last_try = true;
             self.wake.notify(1);
             return false;
@@ -499,14 +499,14 @@ mod tests {
         let before = queue.arrivals();
         let mut answer = queue.add(1, wanted(1, 5), at(0));
         queue.finish_claim();
-        assert!(!queue.time_out(1, true), "only the dealer was asked");
+        assert!(!queue.time_out(1), "only the dealer was asked");
         queue.refuse(before);
         assert_eq!(answer.try_recv(), Ok(None), "that audit had begun before the call came");
         queue.refuse(queue.arrivals());
         assert!(answer.try_recv().is_err(), "the wait ends without an item");
         let _answer = queue.add(2, wanted(1, 5), at(0));
         queue.refuse(queue.arrivals());
-        assert!(queue.time_out(2, true) && queue.waiters.is_empty());
+        assert!(queue.time_out(2) && queue.waiters.is_empty());
     }
 
     #[test]

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use majorityd_engine::queue::ReserveRequest;
+use majorityd_engine::runtime::Moment;
 use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::types::ids::NodeIndex;
 
 use super::cluster::{CLAIM, Daemon, EXACT, Link, PREPARE, TestCluster};
 use super::nodes::{fails_only_without, guarantee};
@@ -28,10 +30,24 @@ fn waiting(cluster: &TestCluster, daemon: &Daemon, max_items: usize) -> Reservin
 }
 
 fn waiting_for(cluster: &TestCluster, daemon: &Daemon, max_items: usize, wait: Duration) -> Reserving {
+    waiting_until(cluster, daemon, max_items, wait, daemon.deadline())
+}
+
+/// Starts a reservation of one item whose deadline comes in `ms` milliseconds.
+fn hurrying(cluster: &TestCluster, daemon: &Daemon, wait: Duration, ms: u64) -> Reserving {
+    waiting_until(cluster, daemon, 1, wait, daemon.cluster.runtime.clock.now() + Duration::from_millis(ms))
+}
+
+fn waiting_until(
+    cluster: &TestCluster,
+    daemon: &Daemon,
+    max_items: usize,
+    wait: Duration,
+    deadline: Moment,
+) -> Reserving {
     let lease_ttl = Some(Duration::from_secs(60));
     let request = ReserveRequest { queue: queue(), max_items, lease_ttl, wait, consumer: None };
     let queues = daemon.queues.clone();
-    let deadline = daemon.deadline();
     cluster.call(async move { queues.reserve(request, deadline).await })
 }
 
@@ -39,6 +55,10 @@ fn waiting_for(cluster: &TestCluster, daemon: &Daemon, max_items: usize, wait: D
 fn got(reserving: &Reserving) -> Vec<String> {
     let items = reserving.ended().into_iter().flat_map(|items| items.expect("q nodes answer"));
     items.map(|item| item.id.to_string()).collect()
+}
+
+fn has_ended_empty(reserving: &Reserving) -> bool {
+    reserving.ended().is_some_and(|items| items.expect("q nodes answer").is_empty())
 }
 
 fn put_many(cluster: &TestCluster, daemon: &Daemon, count: usize) {
@@ -89,6 +109,45 @@ fn short_wait_without_a_quorum_is_not_answered_as_empty() {
     let waiter = waiting_for(&cluster, &consumer, 1, Duration::from_millis(100));
     cluster.advance(10_000);
     assert!(matches!(waiter.ended(), Some(Err(_))));
+}
+
+#[test]
+fn deadline_before_the_answers_is_not_answered_as_empty() {
+    for wait in [Duration::ZERO, Duration::from_secs(9)] {
+        fails_only_without(Mutant::DeadlineSaysEmpty, || {
+            let (cluster, producer, consumer) = with_consumer();
+            let _put = putting(&cluster, &producer, "a");
+            (0..3).for_each(|node| consumer.link(node, Link::HoldRequest));
+            let waiter = hurrying(&cluster, &consumer, wait, 50);
+            cluster.advance(50);
+            guarantee(waiter.ended().expect("it ends in time").is_err(), "a queue with an item seems empty")
+        });
+    }
+}
+
+#[test]
+fn wait_as_long_as_its_call_leaves_time_for_an_audit() {
+    let (cluster, producer, consumer) = with_consumer();
+    let wait = Duration::from_secs(9);
+    let waiter = hurrying(&cluster, &consumer, wait, 50);
+    cluster.advance(50);
+    assert!(has_ended_empty(&waiter));
+    producer.link(DEALER, Link::Cut);
+    let _put = putting(&cluster, &producer, "a");
+    let waiter = hurrying(&cluster, &consumer, wait, 50);
+    cluster.advance(50);
+    assert_eq!(got(&waiter), ["a"]);
+}
+
+#[test]
+fn short_wait_on_an_empty_queue_needs_one_claim() {
+    let (cluster, _, consumer) = with_consumer();
+    cluster.advance(300);
+    cluster.take_exchanges();
+    let waiter = waiting_for(&cluster, &consumer, 1, Duration::from_millis(50));
+    cluster.advance(50);
+    assert!(has_ended_empty(&waiter));
+    assert_eq!(asked(&cluster, CLAIM), [0, 1, 2]);
 }
 
 #[test]
@@ -151,6 +210,35 @@ fn silent_dealer_is_passed_over() {
         let second = waiting(&cluster, &consumer, 1);
         cluster.advance(10);
         guarantee(got(&second).len() == 1, "each claim waits for a node that hangs")
+    });
+}
+
+#[test]
+fn distant_node_is_passed_over() {
+    fails_only_without(Mutant::SlowNodeDeals, || {
+        let (cluster, _, consumer) = with_consumer();
+        consumer.link(DEALER, Link::HoldReply);
+        for _ in 0..80 {
+            reserving(&cluster, &consumer, 60);
+            cluster.advance(60);
+            consumer.deliver_held(DEALER);
+            cluster.run_ready();
+        }
+        guarantee(consumer.cluster.dealer() == Some(NodeIndex(1)), "each claim waits for a distant node")
+    });
+}
+
+#[test]
+fn audit_looks_behind_the_items_that_the_dealer_has_given_away() {
+    fails_only_without(Mutant::MarksFillAudits, || {
+        let (cluster, producer, consumer) = with_consumer();
+        put_many(&cluster, &producer, 3);
+        (0..3).for_each(|node| consumer.link_for(node, PREPARE, Link::HoldRequest));
+        let _leasing = waiting(&cluster, &consumer, 3);
+        producer.link(DEALER, Link::Cut);
+        let _put = putting(&cluster, &producer, "a");
+        let other = reserve(&cluster, &cluster.daemon(3, EXACT), 60);
+        guarantee(other.is_some_and(|item| item.id.as_str() == "a"), "a queue with an item seems empty")
     });
 }
 

@@ -1168,6 +1168,9 @@ mutants! {
     /// An audit does not look behind the items that the dealer has marked, and misses one that the dealer lacks.
     /// See `docs/internals/design/queues.md#audits`.
     MarksFillAudits = "marks-fill-audits",
+    /// A node begins to deal with the marks that audits have left on it. They hide items for a second. Liveness only.
+    /// See `docs/internals/design/queues.md#audits`.
+    NewDealerKeepsMarks = "new-dealer-keeps-marks",
     /// An audit takes the items that the dealer has given to other daemons, and defeats their ballots. Liveness only.
     /// See `docs/internals/design/queues.md#audits`.
     AuditsIgnoreMarks = "audits-ignore-marks",

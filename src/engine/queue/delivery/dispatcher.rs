@@ -372,7 +372,7 @@ impl Dispatcher {
         mutant!(DealerSaysEmpty, let is_audit = waiting.audits.is_due(dealer, now));
         if is_audit {
             let half = self.all.poll_interval / 2;
-            waiting.audits.begin(now, now + half + self.all.items.runtime().entropy.jitter(half));
+            waiting.audits.begin(dealer, now, now + half + self.all.items.runtime().entropy.jitter(half));
         }
         is_audit
     }

@@ -20,6 +20,8 @@ pub struct Audits {
     requested: Option<Moment>,
     /// When the last audit began.
     last: Moment,
+    /// The dealer at that time. On the other nodes, the audit has marked items that this daemon may not have leased.
+    last_dealer: Option<NodeIndex>,
     /// This daemon has left the idle lists of all nodes.
     has_left: bool,
     /// For each node, the number of its latest suggestions that were not ready.
@@ -29,7 +31,9 @@ pub struct Audits {
 impl Audits {
     /// Whether the next claim is an audit.
     pub fn is_due(&self, dealer: Option<NodeIndex>, now: Moment) -> bool {
-        self.regular <= now || self.is_requested(now) || !self.trusts(dealer.as_slice())
+        let is_new_dealer = dealer != self.last_dealer;
+        mutant!(NewDealerKeepsMarks, let is_new_dealer = false);
+        self.regular <= now || self.is_requested(now) || is_new_dealer || !self.trusts(dealer.as_slice())
     }
 
     /// Whether an audit that is needed soon may be made now.
@@ -51,8 +55,9 @@ impl Audits {
     }
 
     /// An audit begins. The `next` one is due then.
-    pub fn begin(&mut self, now: Moment, next: Moment) {
+    pub fn begin(&mut self, dealer: Option<NodeIndex>, now: Moment, next: Moment) {
         self.last = now;
+        self.last_dealer = dealer;
         self.requested = None;
         self.regular = next;
     }
@@ -103,7 +108,7 @@ mod tests {
     fn earliest_request_counts_and_outlasts_a_poll() {
         let mut audits = Audits::default();
         assert!(audits.is_due(Some(DEALER), at(0)));
-        audits.begin(at(0), at(1_000));
+        audits.begin(Some(DEALER), at(0), at(1_000));
         [300, 200, 400].into_iter().for_each(|ms| audits.request(at(ms)));
         audits.set_regular(at(5_000));
         assert_eq!([199, 200].map(|ms| audits.is_due(Some(DEALER), at(ms))), [false, true]);
@@ -122,7 +127,7 @@ mod tests {
     #[test]
     fn outdated_dealer_is_audited_until_it_is_right_again() {
         let mut audits = Audits::default();
-        audits.begin(at(0), at(1_000));
+        audits.begin(Some(DEALER), at(0), at(1_000));
         for _ in 0..WRONG_MAX {
             assert!(!audits.is_due(Some(DEALER), at(0)));
             audits.note_outcome(&[DEALER], false);

@@ -243,6 +243,25 @@ fn audit_looks_behind_the_items_that_the_dealer_has_given_away() {
 }
 
 #[test]
+fn marks_of_an_audit_hide_no_item_on_the_next_dealer() {
+    fails_only_without(Mutant::NewDealerKeepsMarks, || {
+        let (cluster, producer, consumer) = with_consumer();
+        let _a = putting(&cluster, &producer, "a");
+        consumer.link_for(DEALER, CLAIM, Link::HoldReply);
+        let _lost = waiting(&cluster, &consumer, 1);
+        consumer.kill();
+        let other = cluster.daemon(3, EXACT);
+        let waiter = waiting(&cluster, &other, 1);
+        cluster.advance(300);
+        assert!(waiter.ended().is_none(), "the dealer has marked the item");
+        other.disconnect_from(DEALER);
+        let _next = waiting(&cluster, &other, 1);
+        cluster.advance(10);
+        guarantee(got(&waiter) == ["a"], "an item stays hidden from a waiter")
+    });
+}
+
+#[test]
 fn audit_leaves_the_items_that_the_dealer_has_given_away() {
     fails_only_without(Mutant::AuditsIgnoreMarks, || {
         let (cluster, producer, consumer) = with_consumer();

@@ -1153,6 +1153,9 @@ mutants! {
     /// overtake the marked ones. Order only.
     /// See `docs/internals/design/queues.md#marks`.
     MarksOutlastUse = "marks-outlast-use",
+    /// After one yes and one conflict, a round waits for a third node that hangs, until it times out. Liveness only.
+    /// See `docs/internals/protocol.md#a-change`.
+    SplitVoteWaits = "split-vote-waits",
     /// A node deals although it hangs or is far away. Each claim then waits for it. Liveness only.
     /// See `docs/internals/design/queues.md#the-dealer`.
     SlowNodeDeals = "slow-node-deals",

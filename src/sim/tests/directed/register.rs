@@ -4,6 +4,7 @@ use majorityd_engine::consensus::register::proposer::ChangeOutcome;
 use majorityd_engine::lock::change::{LockAnswer, LockChange};
 use majorityd_engine::runtime::mutant::{Mutant, switch_on};
 
+use super::cluster::{EXACT, Link, TestCluster};
 use super::nodes::{
     Append, TestNodes, each_is_enough, extend, fails_only_without, guarantee, one_holder, release,
 };
@@ -37,6 +38,29 @@ fn accept_without_prepare_raises_the_promise() {
         a.set_next_token(300);
         one_holder(&x.run(&[0, 2]), &y)
     });
+}
+
+#[test]
+fn split_vote_does_not_wait_for_a_node_that_hangs() {
+    for is_warm in [false, true] {
+        fails_only_without(Mutant::SplitVoteWaits, || {
+            let cluster = TestCluster::on(TestNodes::founded(3));
+            let [a, b] = [1, 2].map(|id| cluster.daemon(id, EXACT));
+            let append = cluster.appender(&a);
+            let _warming = is_warm.then(|| append(1));
+            cluster.advance(10);
+            // A's next operation reaches node 1 after B's prepare, which reaches no other node.
+            [1, 2].into_iter().for_each(|node| a.link(node, Link::HoldRequest));
+            let change = append(2);
+            cluster.advance(10);
+            [0, 2].into_iter().for_each(|node| b.link(node, Link::HoldRequest));
+            let _rival = cluster.append(&b, 3);
+            a.link(1, Link::Open);
+            a.deliver_held(1);
+            cluster.advance(200);
+            guarantee(change.done().is_some(), "a change waits for a node that it does not need")
+        });
+    }
 }
 
 #[test]

@@ -122,17 +122,21 @@ fn no_job_stays_hidden_among_busy_pods() {
 
 #[test]
 fn jobs_hardly_notice_that_the_dealer_dies_or_hangs() {
-    for seed in 1..=6 {
+    for seed in 1..=super::number("SIM_SEEDS", 24) {
         let pods = busy_pods(seed);
         let mut random = pods.fleet.world.fork();
-        put_for(&pods, SECOND, MS * 20, &mut random);
+        // With slow nodes and many jobs, the fault meets claims that are under way.
+        let (slow_ms, pause) = if seed <= 6 { (0, MS * 20) } else { (4, MS * 4) };
+        pods.fleet.hosts.iter().for_each(|host| host.slow_ms.store(slow_ms, Ordering::Relaxed));
+        put_for(&pods, SECOND, pause, &mut random);
         let is_killed = seed % 2 == 0;
         if is_killed {
             links(&pods).iter().for_each(|link| link.set(true, true));
         } else {
             pods.fleet.hosts[0].freeze(pods.fleet.world.now() + SECOND * 60);
         }
-        put_for(&pods, SECOND * 3, MS * 20, &mut random);
+        put_for(&pods, SECOND / 2, pause, &mut random);
+        put_for(&pods, SECOND * 5 / 2, MS * 20, &mut random);
         pods.fleet.pass(SECOND);
         let longest = pods.take_longest_delay();
         println!("seed {seed}: {longest:.0?}");

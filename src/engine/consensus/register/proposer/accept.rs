@@ -207,7 +207,7 @@ impl<K: Kind> Proposer<K> {
             unreachable!("called while accepting")
         };
         match tally.status() {
-            QuorumStatus::Pending => Action::Wait(None),
+            QuorumStatus::Pending => self.wait_for_votes(tally),
             QuorumStatus::Impossible => {
                 let is_nowhere = tally.yes() == 0 && !maybe_stored;
                 if is_nowhere && tally.outstanding() > 0 {

@@ -152,6 +152,15 @@ impl<K: Kind> Proposer<K> {
         !self.sent.is_empty() || self.unknown_since.is_some()
     }
 
+    /// The votes so far decide nothing. If q nodes have voted and one has reported a conflict, the others get little
+    /// time: they may hang, and a higher ballot does not need them.
+    pub(super) fn wait_for_votes(&self, tally: &Tally) -> Step<K> {
+        let has_quorum_voted = self.size.nodes() - tally.outstanding() >= self.size.quorum();
+        let is_split = has_quorum_voted && self.conflict_after.is_some();
+        mutant!(SplitVoteWaits, let is_split = false);
+        Action::Wait(is_split.then_some(MORE_ANSWERS_WAIT))
+    }
+
     /// Pauses before the next prepare, so that other daemons can finish.
     pub(super) fn pause(&mut self, context: &Context<'_>) -> Step<K> {
         self.phase = Phase::Idle;

@@ -38,7 +38,8 @@ impl<K: Kind> Proposer<K> {
     pub(super) fn on_prepare(&mut self, has_waited: bool, context: &Context<'_>) -> Step<K> {
         let Phase::Preparing(preparing) = &self.phase else { unreachable!("called while preparing") };
         match preparing.tally.status() {
-            QuorumStatus::Pending => Action::Wait(None),
+            QuorumStatus::Pending if has_waited => self.pause(context),
+            QuorumStatus::Pending => self.wait_for_votes(&preparing.tally),
             QuorumStatus::Impossible => self.end_if_damaged().unwrap_or_else(|| self.pause(context)),
             QuorumStatus::Reached => self.on_promises(has_waited, context),
         }
